@@ -5,8 +5,8 @@
 
 use crate::admin_command::{AdminCommand, NODES_MAX, Refusal};
 use crate::identity::IdentityError;
-use crate::map::{ClusterMap, NodeRecord};
-use crate::version::Feature;
+use crate::map::{ClusterMap, NodeRecord, Nodes};
+use crate::version::{ClusterVersion, Feature};
 use access::Digest;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -171,8 +171,78 @@ impl Admission {
         *self == Admission::default()
     }
 
+    /// The number for the next new node: above those of all nodes but gateways, and of all open join tokens.
+    #[must_use]
+    pub fn next_node(&self, nodes: &Nodes, now: WallMs) -> u64 {
+        let invited = self.tokens.iter().filter(|(_, token)| token.is_open(now)).map(|(node, _)| *node);
+        let stateful = nodes.iter().filter(|(_, record)| !record.role.is_gateway()).map(|(node, _)| *node);
+        let mut next = stateful.chain(invited).max().unwrap_or(0) + 1;
+        while nodes.contains_key(&next) {
+            next += 1;
+        }
+        next
+    }
+
+    /// Replaces the token for gateways.
+    pub(crate) fn invite_gateways(&mut self, invitation: Invitation) -> Result<(), Refusal> {
+        Digest::parse(invitation.digest.as_bytes()).ok_or(Refusal::NoDigest)?;
+        if self.gateways.as_ref().is_none_or(|known| known.digest != invitation.digest) {
+            self.gateways = Some(invitation);
+        }
+        Ok(())
+    }
+
+    /// Stores the join token of a future node. With `renew`, that may be the replacement of a member with data.
+    pub(crate) fn invite(
+        &mut self,
+        node: u64,
+        invitation: Invitation,
+        renew: bool,
+        nodes: &Nodes,
+        version: ClusterVersion,
+        now: WallMs,
+    ) -> Result<(), Refusal> {
+        if node == 0 || node > NODE_MAX {
+            return Err(Refusal::NoNode(node));
+        }
+        let replaces = nodes.contains_key(&node);
+        if replaces && (!renew || nodes[&node].role.is_gateway()) {
+            return Err(Refusal::NumberTaken(node));
+        }
+        if replaces && !version.allows(Feature::ReplacementTokens) {
+            return Err(Refusal::NoReplacementYet(node));
+        }
+        if Digest::parse(invitation.digest.as_bytes()).is_none() {
+            return Err(Refusal::NoDigest);
+        }
+        self.store(node, Invitation { replaces, ..invitation }, renew, now)
+    }
+
+    /// Checks the join token of a node that is about to be admitted, and uses it up unless it is for gateways.
+    pub(crate) fn join(
+        &mut self,
+        node: u64,
+        record: &NodeRecord,
+        directory: u64,
+        token: &Token,
+        nodes: &Nodes,
+        now: WallMs,
+    ) -> Result<(), Refusal> {
+        if token.is_for_gateways() != record.role.is_gateway() {
+            return Err(Refusal::TokenForOtherRole(record.role));
+        }
+        if token.is_for_gateways() {
+            return self.check_gateway_token(&token.digest(), now);
+        }
+        let is_new = self.redeem(node, token, directory, now)?;
+        if is_new && nodes.contains_key(&node) && !self.tokens[&node].replaces {
+            return Err(Refusal::NumberTaken(node));
+        }
+        Ok(())
+    }
+
     /// Stores a token. With `renew` it replaces a token that is still open.
-    fn invite(&mut self, node: u64, invitation: Invitation, renew: bool, now: WallMs) -> Result<(), Refusal> {
+    fn store(&mut self, node: u64, invitation: Invitation, renew: bool, now: WallMs) -> Result<(), Refusal> {
         // A repeated command must not reset the token's key, use or expiry.
         if self.tokens.get(&node).is_some_and(|known| known.digest == invitation.digest) {
             return Ok(());
@@ -280,80 +350,11 @@ impl Applicant {
     }
 }
 
-impl ClusterMap {
-    /// The number for the next new node: above those of all nodes but gateways, and of all open join tokens.
-    #[must_use]
-    pub fn next_node(&self, now: WallMs) -> u64 {
-        let invited = self.admission.tokens.iter().filter(|(_, token)| token.is_open(now)).map(|(node, _)| *node);
-        let mut next = self.stateful_nodes().chain(invited).max().unwrap_or(0) + 1;
-        while self.nodes.contains_key(&next) {
-            next += 1;
-        }
-        next
-    }
-
-    /// Replaces the token for gateways.
-    pub(crate) fn invite_gateways(&mut self, invitation: Invitation) -> Result<(), Refusal> {
-        Digest::parse(invitation.digest.as_bytes()).ok_or(Refusal::NoDigest)?;
-        if self.admission.gateways.as_ref().is_none_or(|known| known.digest != invitation.digest) {
-            self.admission.gateways = Some(invitation);
-        }
-        Ok(())
-    }
-
-    /// Stores the join token of a future node. With `renew`, that may be the replacement of a member with data.
-    pub(crate) fn invite(
-        &mut self,
-        node: u64,
-        invitation: Invitation,
-        renew: bool,
-        now: WallMs,
-    ) -> Result<(), Refusal> {
-        if node == 0 || node > NODE_MAX {
-            return Err(Refusal::NoNode(node));
-        }
-        let replaces = self.nodes.contains_key(&node);
-        if replaces && (!renew || self.is_gateway(node)) {
-            return Err(Refusal::NumberTaken(node));
-        }
-        if replaces && !self.cluster_version.allows(Feature::ReplacementTokens) {
-            return Err(Refusal::NoReplacementYet(node));
-        }
-        if Digest::parse(invitation.digest.as_bytes()).is_none() {
-            return Err(Refusal::NoDigest);
-        }
-        self.admission.invite(node, Invitation { replaces, ..invitation }, renew, now)
-    }
-
-    /// Admits a node with a join token, and uses up the token unless it is for gateways.
-    pub(crate) fn join(
-        &mut self,
-        node: u64,
-        record: &NodeRecord,
-        directory: u64,
-        token: &Token,
-        now: WallMs,
-    ) -> Result<(), Refusal> {
-        if token.is_for_gateways() != record.role.is_gateway() {
-            return Err(Refusal::TokenForOtherRole(record.role));
-        }
-        if token.is_for_gateways() {
-            self.admission.check_gateway_token(&token.digest(), now)?;
-            return self.admit(node, record);
-        }
-        let is_new = self.admission.redeem(node, token, directory, now)?;
-        if is_new && self.nodes.contains_key(&node) && !self.admission.tokens[&node].replaces {
-            return Err(Refusal::NumberTaken(node));
-        }
-        self.admit(node, record)
-    }
-}
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::testing::{map, node};
-    use crate::version::ClusterVersion;
 
     const NOW: WallMs = WallMs(1_700_000_000_000);
     const MINUTE_MS: u64 = 60_000;
@@ -487,11 +488,11 @@ mod tests {
     #[test]
     fn two_operators_get_tokens_for_two_nodes() {
         let map = map(&["", "", ""]);
-        assert_eq!(map.next_node(NOW), 4);
+        assert_eq!(map.admission.next_node(&map.nodes, NOW), 4);
         let invited = invite(&map, &token(4, 1), false).unwrap();
         assert_eq!(invite(&invited, &token(4, 2), false), Err(Refusal::NumberTaken(4)));
         assert_eq!(invite(&invited, &token(3, 2), false), Err(Refusal::NumberTaken(3)), "it is a node");
-        assert_eq!((invited.next_node(NOW), invited.next_node(WallMs(NOW.0 + MINUTE_MS))), (5, 4));
+        assert_eq!((invited.admission.next_node(&invited.nodes, NOW), invited.admission.next_node(&invited.nodes, WallMs(NOW.0 + MINUTE_MS))), (5, 4));
     }
 
     #[test]

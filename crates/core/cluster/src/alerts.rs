@@ -3,7 +3,6 @@
 //! The policy is part of the cluster map, so every node has it without a majority. Rules are known here only by name (`alerts`).
 
 use crate::admin_command::Refusal;
-use crate::map::ClusterMap;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use stdx::WallMs;
@@ -89,38 +88,37 @@ impl AlertPolicy {
                 && silence.labels.iter().all(|(name, value)| labels.get(name) == Some(value))
         })
     }
-}
 
-impl ClusterMap {
-    pub(crate) fn change_alerts(&mut self, change: &AlertChange, now: WallMs) -> Result<(), Refusal> {
-        let policy = &mut self.alerts;
+    pub(crate) fn change(&mut self, change: &AlertChange, now: WallMs) -> Result<(), Refusal> {
         match change {
             AlertChange::Set { rule, reset, overrides } => {
-                let old = policy.rules.remove(rule).filter(|_| !reset).unwrap_or_default();
+                let old = self.rules.remove(rule).filter(|_| !reset).unwrap_or_default();
                 let new = AlertOverrides {
                     threshold_micros: overrides.threshold_micros.or(old.threshold_micros),
                     for_seconds: overrides.for_seconds.or(old.for_seconds),
                     enabled: overrides.enabled.or(old.enabled),
                 };
-                policy.rules.extend((new != AlertOverrides::default()).then(|| (rule.clone(), new)));
+                self.rules.extend((new != AlertOverrides::default()).then(|| (rule.clone(), new)));
             }
-            AlertChange::Silence(silence) if policy.silences.values().any(|known| known == silence) => {}
+            AlertChange::Silence(silence) if self.silences.values().any(|known| known == silence) => {}
             AlertChange::Silence(silence) => {
-                policy.silences.retain(|_, known| now.0 < known.until_ms);
-                if policy.silences.len() >= SILENCES_MAX {
+                self.silences.retain(|_, known| now.0 < known.until_ms);
+                if self.silences.len() >= SILENCES_MAX {
                     return Err(Refusal::TooManySilences(SILENCES_MAX));
                 }
-                policy.last_silence += 1;
-                policy.silences.insert(policy.last_silence, silence.clone());
+                self.last_silence += 1;
+                self.silences.insert(self.last_silence, silence.clone());
             }
-            AlertChange::Unsilence(id) => drop(policy.silences.remove(id).ok_or(Refusal::NoSilence(*id))?),
+            AlertChange::Unsilence(id) => drop(self.silences.remove(id).ok_or(Refusal::NoSilence(*id))?),
         }
         Ok(())
     }
 }
 
+
 #[cfg(test)]
 mod tests {
+    use crate::ClusterMap;
     use super::*;
     use crate::testing::map;
     use crate::{AdminCommand, ClusterVersion, Feature};

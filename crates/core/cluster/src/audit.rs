@@ -3,7 +3,6 @@
 //! The policy is part of the cluster map, so every node has it, also after a restart and without a replica of the system shard.
 
 use crate::admin_command::Refusal;
-use crate::map::ClusterMap;
 use command::glob;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -97,6 +96,67 @@ impl AuditPolicy {
                 && rule.namespace.as_ref().is_none_or(|name| name == namespace)
         })
     }
+
+    /// `exists` says whether a namespace or keyspace has a name.
+    pub(crate) fn change(&mut self, change: &AuditChange, exists: impl Fn(&str) -> bool) -> Result<(), Refusal> {
+        let invalid = |why: &str| Err(Refusal::AuditPolicy(why.to_owned()));
+        match change {
+            AuditChange::Set { max_age_ms: Some(age), .. } if !AGE_MS.contains(age) => {
+                return invalid("the audit log's maximum age must be between 1 hour and 100 years");
+            }
+            AuditChange::Set { max_bytes: Some(bytes), .. } if !BYTES.contains(bytes) => {
+                return invalid("the audit log's maximum size must be between 1 MiB and 64 GiB");
+            }
+            AuditChange::Set { enabled, max_age_ms, max_bytes } => {
+                                self.enabled = enabled.unwrap_or(self.enabled);
+                self.max_age_ms = max_age_ms.unwrap_or(self.max_age_ms);
+                self.max_bytes = max_bytes.unwrap_or(self.max_bytes);
+            }
+            AuditChange::AddRule(rule) if !rule.reads && !rule.writes => {
+                return invalid("an audit rule must select reads, writes or both");
+            }
+            AuditChange::AddRule(rule) if !(1..=PATTERN_BYTES_MAX).contains(&rule.keys.len()) => {
+                return invalid(&format!("a key pattern has 1 to {PATTERN_BYTES_MAX} bytes; * matches every key"));
+            }
+            AuditChange::AddRule(rule) => self.add_rule(rule, exists)?,
+            AuditChange::RemoveRule(id) => drop(self.rules.remove(id).ok_or(Refusal::NoAuditRule(*id))?),
+        }
+        Ok(())
+    }
+
+    fn add_rule(&mut self, rule: &AuditRule, exists: impl Fn(&str) -> bool) -> Result<(), Refusal> {
+        // A misspelt name would silently record nothing.
+        if let Some(name) = &rule.namespace
+            && !exists(name)
+        {
+            return Err(Refusal::NoNamespace(name.clone()));
+        }
+                self.enabled = true;
+        if self.rules.values().any(|known| known == rule) {
+            return Ok(());
+        }
+        if self.rules.len() >= RULES_MAX {
+            return Err(Refusal::TooManyAuditRules(RULES_MAX));
+        }
+        self.last_rule += 1;
+        self.rules.insert(self.last_rule, rule.clone());
+        Ok(())
+    }
+
+    /// This policy with a backup's rules, and with its retention in place of the default; and why parts were left out. The log is never
+    /// turned off.
+    pub(crate) fn merged(&self, backup: &AuditPolicy, exists: impl Fn(&str) -> bool) -> (AuditPolicy, Vec<Refusal>) {
+        let (mut own, default) = (self.clone(), AuditPolicy::default());
+        let set = AuditChange::Set {
+            enabled: Some(own.enabled || backup.enabled),
+            max_age_ms: (own.max_age_ms == default.max_age_ms).then_some(backup.max_age_ms),
+            max_bytes: (own.max_bytes == default.max_bytes).then_some(backup.max_bytes),
+        };
+        // Adding a rule turns the log on, so the switch comes last.
+        let changes = backup.rules.values().cloned().map(AuditChange::AddRule).chain([set]);
+        let refusals = changes.filter_map(|change| own.change(&change, &exists).err()).collect();
+        (own, refusals)
+    }
 }
 
 impl AuditRule {
@@ -118,55 +178,6 @@ impl AuditRule {
     }
 }
 
-impl ClusterMap {
-    pub(crate) fn change_audit(&mut self, change: &AuditChange) -> Result<(), Refusal> {
-        let invalid = |why: &str| Err(Refusal::AuditPolicy(why.to_owned()));
-        match change {
-            AuditChange::Set { max_age_ms: Some(age), .. } if !AGE_MS.contains(age) => {
-                return invalid("the audit log's maximum age must be between 1 hour and 100 years");
-            }
-            AuditChange::Set { max_bytes: Some(bytes), .. } if !BYTES.contains(bytes) => {
-                return invalid("the audit log's maximum size must be between 1 MiB and 64 GiB");
-            }
-            AuditChange::Set { enabled, max_age_ms, max_bytes } => {
-                let policy = &mut self.audit;
-                policy.enabled = enabled.unwrap_or(policy.enabled);
-                policy.max_age_ms = max_age_ms.unwrap_or(policy.max_age_ms);
-                policy.max_bytes = max_bytes.unwrap_or(policy.max_bytes);
-            }
-            AuditChange::AddRule(rule) if !rule.reads && !rule.writes => {
-                return invalid("an audit rule must select reads, writes or both");
-            }
-            AuditChange::AddRule(rule) if !(1..=PATTERN_BYTES_MAX).contains(&rule.keys.len()) => {
-                return invalid(&format!("a key pattern has 1 to {PATTERN_BYTES_MAX} bytes; * matches every key"));
-            }
-            AuditChange::AddRule(rule) => self.add_audit_rule(rule)?,
-            AuditChange::RemoveRule(id) => drop(self.audit.rules.remove(id).ok_or(Refusal::NoAuditRule(*id))?),
-        }
-        Ok(())
-    }
-
-    fn add_audit_rule(&mut self, rule: &AuditRule) -> Result<(), Refusal> {
-        // A misspelt name would silently record nothing.
-        if let Some(name) = &rule.namespace
-            && self.namespace(name).is_none()
-            && self.keyspace(name).is_err()
-        {
-            return Err(Refusal::NoNamespace(name.clone()));
-        }
-        let policy = &mut self.audit;
-        policy.enabled = true;
-        if policy.rules.values().any(|known| known == rule) {
-            return Ok(());
-        }
-        if policy.rules.len() >= RULES_MAX {
-            return Err(Refusal::TooManyAuditRules(RULES_MAX));
-        }
-        policy.last_rule += 1;
-        policy.rules.insert(policy.last_rule, rule.clone());
-        Ok(())
-    }
-}
 
 #[cfg(test)]
 mod tests {

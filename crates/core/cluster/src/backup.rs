@@ -5,8 +5,9 @@
 use crate::admin_command::{AdminCommand, Refusal};
 use crate::backup_history::{Histories, HistoryChange};
 use crate::map::ClusterMap;
-use crate::namespace::{Layout, NamespaceId};
-use crate::version::Feature;
+use crate::namespace::{Layout, NamespaceId, Namespaces, named};
+use crate::restore::{Restores, is_scratch};
+use crate::version::{ClusterVersion, Feature};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -213,6 +214,25 @@ impl Backups {
         self.grace.get(&job).filter(|grace| now_ms < grace.until_ms).map_or(schedule.keep_ms, |grace| grace.keep_ms)
     }
 
+    pub(crate) fn change(&mut self, change: &BackupChange, namespaces: &Namespaces, version: ClusterVersion, now: WallMs) -> Result<(), Refusal> {
+        match change {
+            BackupChange::Identify(source) if self.source == 0 => self.source = *source,
+            BackupChange::Identify(_) => {}
+            BackupChange::Start(spec) => {
+                spec.check(namespaces)?;
+                let grace = self.grace_for(spec, now);
+                self.start(spec, now)?;
+                if spec.schedule.is_some() && version.allows(Feature::RetentionGrace) {
+                    self.set_grace(grace);
+                }
+            }
+            BackupChange::EndGrace => self.set_grace(None),
+            BackupChange::History(change) => self.histories.change(change, now),
+            BackupChange::End(id, end) => self.end(*id, end)?,
+        }
+        Ok(())
+    }
+
     /// The grace period that a schedule gets if it keeps less than the previous one at its destination.
     fn grace_for(&self, spec: &BackupSpec, now: WallMs) -> Option<RetentionGrace> {
         let (new_ms, until_ms) = (spec.schedule?.keep_ms, now.0.saturating_add(GRACE_MS));
@@ -256,7 +276,7 @@ impl Backups {
         Ok(())
     }
 
-    fn end(&mut self, id: u32, end: &BackupEnd) -> Result<(), Refusal> {
+    pub(crate) fn end(&mut self, id: u32, end: &BackupEnd) -> Result<(), Refusal> {
         self.jobs.get_mut(&id).ok_or(Refusal::NoBackupJob(id))?.end.get_or_insert_with(|| end.clone());
         let others = self.jobs.iter().rev().filter(|(other, job)| **other != id && job.end.is_some());
         let evicted: Vec<u32> = others.skip(ENDED_MAX - 1).map(|(id, _)| *id).collect();
@@ -273,7 +293,11 @@ impl BackupSpec {
     /// Whether it includes a namespace. The system namespace, with the users, is always included.
     #[must_use]
     pub fn covers(&self, map: &ClusterMap, namespace: NamespaceId) -> bool {
-        map.namespaces.get(&namespace).filter(|_| !map.is_scratch(namespace)).is_some_and(|record| {
+        self.selects(&map.namespaces, &map.restores, namespace)
+    }
+
+    pub(crate) fn selects(&self, namespaces: &Namespaces, restores: &Restores, namespace: NamespaceId) -> bool {
+        namespaces.get(&namespace).filter(|_| !is_scratch(restores, namespace)).is_some_and(|record| {
             self.namespaces.is_empty() || record.layout == Layout::System || self.namespaces.contains(&record.name)
         })
     }
@@ -295,7 +319,7 @@ impl BackupSpec {
             && self.subject_keys == new.subject_keys
     }
 
-    fn check(&self, map: &ClusterMap) -> Result<(), Refusal> {
+    fn check(&self, namespaces: &Namespaces) -> Result<(), Refusal> {
         let invalid = |why: &str| Err(Refusal::BackupSpec(why.to_owned()));
         let key_bytes = if let BackupKey::Url(url) = &self.key { url.len() } else { 0 };
         if self.destination.len().max(key_bytes).max(self.subject_keys.as_ref().map_or(0, String::len)) > TEXT_BYTES_MAX
@@ -321,61 +345,11 @@ impl BackupSpec {
         if archive.proof_bytes < PROOF_BYTES_MIN {
             return invalid("the budget of a proof is at least 1 MiB");
         }
-        let unknown = self.namespaces.iter().find(|name| map.namespace(name).is_none());
+        let unknown = self.namespaces.iter().find(|name| named(namespaces, name).is_none());
         unknown.map_or(Ok(()), |name| Err(Refusal::NoNamespace(name.clone())))
     }
 }
 
-impl ClusterMap {
-    /// Each running job with the namespaces that it writes outside of their regions, or of those that a restore will give them.
-    fn backups_outside_regions(&self) -> impl Iterator<Item = (u32, NamespaceId, &BTreeSet<String>)> {
-        self.backups.running().flat_map(move |(job, spec)| {
-            let restored = self.restores.values().flat_map(|restore| &restore.namespaces);
-            let coming = restored.filter_map(|(id, settings)| Some((*id, settings.regions.as_ref()?)));
-            let all = self.namespaces.iter().map(|(id, record)| (*id, &record.regions)).chain(coming);
-            let bound = all.filter(|(id, regions)| !regions.is_empty() && spec.covers(self, *id));
-            let outside = bound.filter(|(_, regions)| spec.region.as_ref().is_none_or(|own| !regions.contains(own)));
-            outside.map(move |(id, regions)| (job, id, regions))
-        })
-    }
-
-    /// Refuses a change after which a job would back a namespace up outside of its regions, unless it did so before.
-    pub(crate) fn check_backup_regions(&self, before: &ClusterMap) -> Result<(), Refusal> {
-        let known: BTreeSet<_> = before.backups_outside_regions().map(|(job, id, _)| (job, id)).collect();
-        let new = self.backups_outside_regions().find(|(job, id, _)| !known.contains(&(*job, *id)));
-        let Some((job, id, regions)) = new.filter(|_| self.cluster_version.allows(Feature::Privacy)) else {
-            return Ok(());
-        };
-        let (name, regions) = (&self.namespaces[&id].name, Vec::from_iter(regions.iter().cloned()).join(" or "));
-        let remedy = "declare the destination's region with --region, or choose other namespaces with --namespace";
-        Err(Refusal::BackupSpec(if before.backups.jobs.get(&job) == self.backups.jobs.get(&job) {
-            format!(
-                "backup job {job} would copy namespace {name} to a destination outside of {regions}; stop the job, or {remedy}"
-            )
-        } else {
-            format!("namespace {name} must stay in {regions}; {remedy}")
-        }))
-    }
-
-    pub(crate) fn change_backups(&mut self, change: &BackupChange, now: WallMs) -> Result<(), Refusal> {
-        match change {
-            BackupChange::Identify(source) if self.backups.source == 0 => self.backups.source = *source,
-            BackupChange::Identify(_) => {}
-            BackupChange::Start(spec) => {
-                spec.check(self)?;
-                let grace = self.backups.grace_for(spec, now);
-                self.backups.start(spec, now)?;
-                if spec.schedule.is_some() && self.cluster_version.allows(Feature::RetentionGrace) {
-                    self.backups.set_grace(grace);
-                }
-            }
-            BackupChange::EndGrace => self.backups.set_grace(None),
-            BackupChange::History(change) => self.backups.histories.change(change, now),
-            BackupChange::End(id, end) => self.backups.end(*id, end)?,
-        }
-        Ok(())
-    }
-}
 
 /// A step of taking a cut, for the leader of each shard.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -430,7 +404,7 @@ impl Marked {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ClusterVersion;
+    use crate::backup_regions::BackupRegions;
 
     fn spec(destination: &str, schedule: Option<BackupSchedule>) -> BackupSpec {
         let (destination, namespaces) = (destination.to_owned(), BTreeSet::new());
@@ -483,8 +457,8 @@ mod tests {
         );
 
         let mut running = ClusterMap { cluster_version: ClusterVersion(Feature::Privacy as u32 - 1), ..map.clone() };
-        running.change_backups(&start(None), WallMs(1)).unwrap();
-        assert_eq!(running.check_backup_regions(&map), Ok(()));
+        running.backups.change(&start(None), &running.namespaces, running.cluster_version, WallMs(1)).unwrap();
+        assert_eq!(BackupRegions::of(&running).check(BackupRegions::of(&map)), Ok(()));
         assert!(
             after(&ClusterMap { cluster_version: ClusterVersion::LATEST, ..running }, BackupChange::Identify(1))
                 .is_ok(),
@@ -496,7 +470,8 @@ mod tests {
     fn a_shorter_retention_applies_after_a_grace_period() {
         let keep = |map: &mut ClusterMap, url, keep_ms, now_ms| {
             let schedule = BackupSchedule { keep_ms, ..BackupSchedule::default() };
-            map.change_backups(&BackupChange::Start(spec(url, Some(schedule))), WallMs(now_ms)).unwrap();
+            let change = BackupChange::Start(spec(url, Some(schedule)));
+map.backups.change(&change, &map.namespaces, map.cluster_version, WallMs(now_ms)).unwrap();
             [GRACE_MS - 1, GRACE_MS].map(|at| map.backups.keep_ms(map.backups.last_job, schedule, at))
         };
         let map = &mut cluster();

@@ -51,8 +51,8 @@ pub fn plan(
     let empty = map.shards.values_mut().filter(|shard| shard.parent().is_none());
     empty.for_each(|shard| shard.forming = None);
     map.settle_namespaces(original);
-    map.settle_quotas();
-    map.settle_privacy();
+    map.quotas.settle(&map.namespaces);
+    map.privacy.settle(&map.namespaces);
     Ok(ClonePlan { map, emptied, dropped_sites })
 }
 

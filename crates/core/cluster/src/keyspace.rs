@@ -110,7 +110,7 @@ impl ClusterMap {
             return id;
         }
         let id = crate::namespace::COORDINATION_NAMESPACE;
-        let record = NamespaceRecord::new(NAMESPACE, Layout::Coordination, self.largest_factor() as u8);
+        let record = NamespaceRecord::new(NAMESPACE, Layout::Coordination, self.topology().largest_factor() as u8);
         self.namespaces.insert(id, record);
         id
     }

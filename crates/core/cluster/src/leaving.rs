@@ -1,15 +1,15 @@
 //! Whether a node can be drained or removed.
 
 use crate::admin_command::Refusal;
-use crate::map::ClusterMap;
-use crate::namespace::NamespaceId;
+use crate::map::Shards;
+use crate::topology::Topology;
 use std::collections::BTreeSet;
 
-impl ClusterMap {
+impl Topology<'_> {
     /// The best data node to remove, if any can go without costing a shard a replica or a zone: the node with the highest number
     /// in the zone with most nodes.
     #[must_use]
-    pub fn first_to_leave(&self) -> Option<u64> {
+    pub fn first_to_leave(self) -> Option<u64> {
         let data_nodes = || self.staying().filter(|node| self.role(*node).holds_data());
         let in_zone = |node: u64| data_nodes().filter(|other| self.zone(*other) == self.zone(node)).count();
         let spare = data_nodes().filter(|node| self.may_drain(*node).is_ok() && self.keeps_zones(*node));
@@ -17,9 +17,9 @@ impl ClusterMap {
     }
 
     /// Checks that enough other nodes can take a node's replicas.
-    pub(crate) fn may_drain(&self, node: u64) -> Result<(), Refusal> {
+    pub(crate) fn may_drain(self, node: u64) -> Result<(), Refusal> {
         self.known(node)?;
-        if self.is_gateway(node) {
+        if self.role(node).is_gateway() {
             return Err(Refusal::DrainsGateway(node));
         }
         let (left, replicas) = (self.staying().filter(|other| *other != node).count(), self.largest_factor());
@@ -40,7 +40,7 @@ impl ClusterMap {
     }
 
     /// Whether the replicas of every shard can be in as many zones without a node as with it.
-    fn keeps_zones(&self, node: u64) -> bool {
+    fn keeps_zones(self, node: u64) -> bool {
         self.namespaces.iter().all(|(id, namespace)| {
             let zones = |without: Option<u64>| {
                 let nodes = self.holders(*id).filter(|other| Some(*other) != without);
@@ -50,51 +50,33 @@ impl ClusterMap {
         })
     }
 
-    /// A node's failure domain: its zone, or without one the node alone.
-    pub(crate) fn zone(&self, node: u64) -> (&str, Option<u64>) {
-        let zone = self.nodes.get(&node).map_or("", |record| record.zone.as_str());
-        (zone, zone.is_empty().then_some(node))
-    }
+}
 
-    /// Nodes that are not gateways and are not being drained.
-    pub(crate) fn staying(&self) -> impl Iterator<Item = u64> {
-        self.stateful_nodes().filter(|node| !self.draining.contains(node))
+/// Checks that removing a node loses no replica. `held` is [`crate::ClusterMap::held`] of the node.
+pub(crate) fn check_spare(shards: &Shards, node: u64, held: usize) -> Result<(), Refusal> {
+    let holds = || shards.iter().filter(|(_, shard)| shard.replicas.contains(&node));
+    let only: Vec<u32> = holds().filter(|(_, shard)| shard.replicas.len() == 1).map(|(id, _)| *id).collect();
+    if !only.is_empty() {
+        return Err(Refusal::HoldsOnly { node, shards: only });
     }
-
-    /// The staying nodes that could hold a namespace if others left: `holders`, and for the system shard the storage nodes too.
-    pub(crate) fn candidates(&self, namespace: NamespaceId) -> impl Iterator<Item = u64> {
-        self.staying().filter(move |node| self.role_suits(*node, namespace) && self.is_in_regions(*node, namespace))
-    }
-
-    /// The staying nodes whose role and region allow them a replica of a namespace.
-    pub(crate) fn holders(&self, namespace: NamespaceId) -> impl Iterator<Item = u64> {
-        self.staying().filter(move |node| self.may_hold(*node, namespace))
-    }
-
-    /// Checks that removing a node loses no replica.
-    pub(crate) fn spare(&self, node: u64) -> Result<(), Refusal> {
-        let holds = || self.shards.iter().filter(|(_, shard)| shard.replicas.contains(&node));
-        let only: Vec<u32> = holds().filter(|(_, shard)| shard.replicas.len() == 1).map(|(id, _)| *id).collect();
-        if !only.is_empty() {
-            return Err(Refusal::HoldsOnly { node, shards: only });
-        }
-        match holds().count() {
-            0 if self.held(node) > 0 => Err(Refusal::MayBeNeeded(node)),
-            0 => Ok(()),
-            replicas => Err(Refusal::StillHolds { node, replicas }),
-        }
+    match holds().count() {
+        0 if held > 0 => Err(Refusal::MayBeNeeded(node)),
+        0 => Ok(()),
+        replicas => Err(Refusal::StillHolds { node, replicas }),
     }
 }
 
+
 #[cfg(test)]
 mod tests {
+    use crate::ClusterMap;
     use super::*;
     use crate::admin_command::AdminCommand;
     use crate::testing::{after, map, node};
 
     #[test]
     fn who_leaves_first_costs_no_zone() {
-        let first = |zones: &[&str]| map(zones).first_to_leave();
+        let first = |zones: &[&str]| map(zones).topology().first_to_leave();
         assert_eq!(first(&["", "", "", ""]), Some(4));
         assert_eq!(first(&["", "", ""]), None, "there are three replicas");
         assert_eq!(first(&["a", "a", "b", "c"]), Some(2));
@@ -115,8 +97,8 @@ mod tests {
         let map = in_eu(&["", "", "", ""]);
         let refusal = Refusal::NeededInRegions { namespace: "default".into(), left: 2, replicas: 3 };
         assert_eq!(map.after(&AdminCommand::Drain { node: 4 }), Err(refusal));
-        assert_eq!(map.first_to_leave(), Some(1));
-        assert_eq!(in_eu(&["c", "a", "a", "b"]).first_to_leave(), None, "node 1 is the third zone of the others");
+        assert_eq!(map.topology().first_to_leave(), Some(1));
+        assert_eq!(in_eu(&["c", "a", "a", "b"]).topology().first_to_leave(), None, "node 1 is the third zone of the others");
     }
 
     #[test]

@@ -20,6 +20,7 @@ mod alerts;
 mod audit;
 mod backup;
 mod backup_history;
+mod backup_regions;
 mod clients;
 pub mod cloning;
 mod control;
@@ -48,6 +49,7 @@ pub mod scaling;
 mod split;
 #[cfg(test)]
 mod testing;
+mod topology;
 mod unknown;
 pub mod upgrade;
 mod version;
@@ -84,11 +86,12 @@ pub use privacy::{LegalHold, PrivacyChange, PrivacyPolicy, PrivacyRule, Retentio
 pub use quota::{Quota, QuotaChange, QuotaHolder, Quotas, Resource};
 pub use refused::Refused;
 pub use request::{Freshness, Principal, Request, Work};
-pub use restore::inheritance::Inheritance;
+pub use restore::inheritance::{Ancestry, Inheritance};
 pub use restore::{Arrangement, CheckpointStep, Follower, RestorePurpose, Standby, StandbyChange};
 pub use restore::{
     NamespacePlan, Policies, Publication as RestorePublication, RestoreChange, RestoreMessage, RestorePlan,
     RestoreRecord, RestoreStep, UserImport,
 };
 pub use role::{Role, gateway_number};
+pub use topology::Topology;
 pub use version::{ClusterVersion, Feature, Rise};

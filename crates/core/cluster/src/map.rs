@@ -1,13 +1,17 @@
 //! The cluster map: nodes, namespaces and shards, as one versioned value held in the system shard. The module `invariants` states
 //! what holds for every map.
+//!
+//! The map's own methods read and change its nodes, namespaces and shards. A feature's methods are on the type of its field, such as
+//! [`Backups`] or [`Quotas`], and get the tables that they need as arguments.
 
+use crate::topology::Topology;
 use crate::admission::{Admission, is_zero};
 use crate::alerts::AlertPolicy;
 use crate::audit::AuditPolicy;
 use crate::backup::Backups;
 use crate::keyspace::Retention;
 use crate::merge::Merging;
-use crate::namespace::{Layout, NamespaceId, NamespaceRecord};
+use crate::namespace::{Layout, NamespaceId, NamespaceRecord, named};
 use crate::placement::Decided;
 use crate::privacy::PrivacyPolicy;
 use crate::quota::Quotas;
@@ -21,6 +25,11 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use stdx::{NodeId, ShardId};
+
+/// [`ClusterMap::nodes`].
+pub(crate) type Nodes = BTreeMap<u64, NodeRecord>;
+/// [`ClusterMap::shards`].
+pub(crate) type Shards = BTreeMap<u32, ShardRecord>;
 
 /// A node as others reach it. Addresses are `host:port`.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -330,14 +339,7 @@ impl ClusterMap {
 
     /// Shards that serve a namespace, by number.
     pub fn shards_of(&self, namespace: NamespaceId) -> impl Iterator<Item = (ShardId, &ShardRecord)> {
-        let serves = move |s: &ShardRecord| s.namespace == namespace && s.parent().is_none() && !s.is_hidden();
-        self.shards.iter().filter(move |(_, s)| serves(s)).map(|(id, s)| (ShardId(*id), s))
-    }
-
-    /// The shard that is being formed out of another one.
-    #[must_use]
-    pub fn child_of(&self, shard: ShardId) -> Option<(ShardId, &ShardRecord)> {
-        self.shards.iter().find(|(_, s)| s.parent() == Some(shard.0)).map(|(id, s)| (ShardId(*id), s))
+        serving(&self.shards, namespace)
     }
 
     /// Whether a shard was abandoned, merged or deleted, so that its replicas are not needed.
@@ -366,19 +368,6 @@ impl ClusterMap {
         self.namespaces.get(&shard.namespace).is_some_and(|namespace| namespace.layout == layout)
     }
 
-    /// Whether a node's role and region allow it a replica of a namespace.
-    #[must_use]
-    pub fn may_hold(&self, node: u64, namespace: NamespaceId) -> bool {
-        self.role_allows(node, namespace) && self.is_in_regions(node, namespace)
-    }
-
-    /// Whether a node is in one of the regions that a namespace is kept in, and in its site.
-    pub(crate) fn is_in_regions(&self, node: u64, namespace: NamespaceId) -> bool {
-        let regions = self.namespaces.get(&namespace).map(|n| &n.regions).filter(|regions| !regions.is_empty());
-        regions.is_none_or(|regions| self.nodes.get(&node).is_some_and(|node| regions.contains(&node.region)))
-            && self.site(namespace).is_none_or(|site| self.nodes.get(&node).is_some_and(|node| site.contains(node)))
-    }
-
     /// Allocates a number that no shard or merge has had.
     pub(crate) fn next_number(&mut self) -> u32 {
         let number = self.peek_number();
@@ -405,7 +394,7 @@ impl ClusterMap {
     /// The namespace with this name.
     #[must_use]
     pub fn namespace(&self, name: &str) -> Option<(NamespaceId, &NamespaceRecord)> {
-        self.namespaces.iter().find(|(_, n)| n.name == name && n.is_listed()).map(|(id, n)| (*id, n))
+        named(&self.namespaces, name)
     }
 
     /// Whether `node` holds a replica of `shard`.
@@ -413,6 +402,40 @@ impl ClusterMap {
     pub fn hosts(&self, node: NodeId, shard: ShardId) -> bool {
         self.shards.get(&shard.0).is_some_and(|s| s.replicas.contains(&node.0))
     }
+
+    /// How many shards have a replica on a node, or may have one because they are moving. At zero the node can be switched off.
+    #[must_use]
+    pub fn held(&self, node: u64) -> usize {
+        if self.is_gateway(node) {
+            return 0;
+        }
+        self.shards.values().filter(|s| s.moving || s.replicas.contains(&node)).count()
+    }
+
+    /// Which nodes may hold which namespaces.
+    #[must_use]
+    pub fn topology(&self) -> Topology<'_> {
+        Topology { nodes: &self.nodes, draining: &self.draining, namespaces: &self.namespaces }
+    }
+
+    /// The cluster version that a joining node must support.
+    #[must_use]
+    pub fn required(&self) -> ClusterVersion {
+        self.rise.as_ref().map_or(self.cluster_version, |rise| rise.to.max(self.cluster_version))
+    }
+
+    /// The pending cluster version, if the node has not acknowledged it and supports it. `cluster_version_max` is the highest that it supports.
+    #[must_use]
+    pub fn unacknowledged_version(&self, node: u64, cluster_version_max: ClusterVersion) -> Option<ClusterVersion> {
+        let rise = self.rise.as_ref().filter(|_| self.nodes.contains_key(&node))?;
+        (!rise.promised.contains(&node) && rise.to <= cluster_version_max).then_some(rise.to)
+    }
+}
+
+/// The shards that serve a namespace, by number.
+pub(crate) fn serving(shards: &Shards, namespace: NamespaceId) -> impl Iterator<Item = (ShardId, &ShardRecord)> {
+    let serves = move |s: &ShardRecord| s.namespace == namespace && s.parent().is_none() && !s.is_hidden();
+    shards.iter().filter(move |(_, s)| serves(s)).map(|(id, s)| (ShardId(*id), s))
 }
 
 /// The replication factor of a new cluster, if it has that many nodes.

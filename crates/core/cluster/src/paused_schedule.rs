@@ -3,10 +3,8 @@
 //! It is no job, so nothing touches its destination, which may belong to another cluster.
 
 use crate::admin_command::Refusal;
-use crate::map::ClusterMap;
-use crate::{BackupChange, BackupEnd, BackupJob, BackupSpec};
+use crate::{BackupEnd, BackupJob, BackupSpec, Backups};
 use serde::{Deserialize, Serialize};
-use stdx::WallMs;
 
 /// The options of a paused schedule. Needs `Feature::PausedSchedules`.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -17,31 +15,33 @@ pub struct PausedSchedule {
     pub inherited: bool,
 }
 
-impl ClusterMap {
-    /// The map with the paused schedule running, from which a client derives the request that resumes it.
+impl Backups {
+    /// The jobs with the paused schedule running, from which a client derives the request that resumes it.
     #[must_use]
-    pub fn as_if_resumed(&self) -> ClusterMap {
-        let mut map = self.clone();
-        if let Some(PausedSchedule { spec, .. }) = map.paused_schedule.take() {
-            map.backups.jobs.insert(map.backups.last_job + 1, BackupJob { spec, started_ms: 0, end: None });
+    pub fn as_if_resumed(&self, paused: Option<&PausedSchedule>) -> Backups {
+        let mut backups = self.clone();
+        if let Some(PausedSchedule { spec, .. }) = paused {
+            backups.jobs.insert(self.last_job + 1, BackupJob { spec: spec.clone(), started_ms: 0, end: None });
         }
-        map
+        backups
     }
 
-    pub(crate) fn pause_schedule(&mut self, now: WallMs) -> Result<(), Refusal> {
-        match self.backups.find_running(true) {
+    /// Stops the running schedule, and keeps its options in `paused`.
+    pub(crate) fn pause(&mut self, paused: &mut Option<PausedSchedule>) -> Result<(), Refusal> {
+        match self.find_running(true) {
             Some((id, spec)) => {
-                self.paused_schedule = Some(PausedSchedule { spec: spec.clone(), inherited: false });
-                self.change_backups(&BackupChange::End(id, BackupEnd::Stopped), now)
+                *paused = Some(PausedSchedule { spec: spec.clone(), inherited: false });
+                self.end(id, &BackupEnd::Stopped)
             }
-            None if self.paused_schedule.is_some() => Ok(()),
+            None if paused.is_some() => Ok(()),
             None => Err(Refusal::BackupSpec("no backup schedule is running".to_owned())),
         }
     }
 
-    pub(crate) fn settle_paused_schedule(&mut self) {
-        if self.backups.find_running(true).is_some() {
-            self.paused_schedule = None;
+    /// Ends the pause if a schedule runs.
+    pub(crate) fn settle_pause(&self, paused: &mut Option<PausedSchedule>) {
+        if self.find_running(true).is_some() {
+            *paused = None;
         }
     }
 }

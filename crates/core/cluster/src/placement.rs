@@ -169,7 +169,7 @@ pub fn regional_shortages<'a>(map: &ClusterMap, seen: impl Into<Seen<'a>>) -> BT
     let kept =
         map.namespaces.iter().filter(|(id, namespace)| !namespace.regions.is_empty() || map.site(**id).is_some());
     kept.filter_map(|(id, namespace)| {
-        let able = usable.iter().filter(|node| map.may_hold(**node, *id)).count();
+        let able = usable.iter().filter(|node| map.topology().may_hold(**node, *id)).count();
         let wanted = usize::from(namespace.replication_factor);
         (able < wanted).then(|| (namespace.name.clone(), (able, wanted)))
     })
@@ -181,7 +181,7 @@ pub fn regional_shortages<'a>(map: &ClusterMap, seen: impl Into<Seen<'a>>) -> BT
 pub fn shortage<'a>(map: &ClusterMap, seen: impl Into<Seen<'a>>) -> Option<(usize, usize)> {
     let usable = usable(map, seen.into());
     let counts = map.namespaces.iter().map(|(id, namespace)| {
-        let able = usable.iter().filter(|node| map.role_allows(**node, *id)).count();
+        let able = usable.iter().filter(|node| map.topology().role_allows(**node, *id)).count();
         (able, usize::from(namespace.replication_factor))
     });
     counts.filter(|(able, wanted)| able < wanted).max_by_key(|(able, wanted)| wanted - able)
@@ -304,8 +304,8 @@ impl<'a> Planner<'a> {
         if !map.has_layout(shard, Layout::System) || !map.cluster_version.allows(Feature::SystemGrows) {
             return factor;
         }
-        let staying = || map.holders(shard.namespace);
-        let zones: BTreeSet<_> = staying().filter(|node| !self.is_dead(*node)).map(|node| map.zone(node)).collect();
+        let staying = || map.topology().holders(shard.namespace);
+        let zones: BTreeSet<_> = staying().filter(|node| !self.is_dead(*node)).map(|node| map.topology().zone(node)).collect();
         factor.max(match (zones.len(), staying().count()) {
             (5.., _) => 5,
             (_, 3..) => 3,
@@ -314,7 +314,7 @@ impl<'a> Planner<'a> {
     }
 
     fn constrain_regions(&mut self, id: u32, shard: &ShardRecord) -> Option<Step> {
-        let outside = shard.replicas.iter().copied().find(|n| !self.map.is_in_regions(*n, shard.namespace))?;
+        let outside = shard.replicas.iter().copied().find(|n| !self.map.topology().is_in_regions(*n, shard.namespace))?;
         let reason =
             |to: u64| format!("node {outside} is outside of the namespace's regions; node {to} takes its replica");
         self.replace(id, shard, outside, reason)
@@ -332,8 +332,8 @@ impl<'a> Planner<'a> {
             // Drop the least useful replica: dead, then due to leave, then in a crowded zone. The preferred leader goes last.
             let first = *shard.replicas.first()?;
             let is_crowded = |n: u64| self.conflicts(n, &shard.replicas) > 1;
-            let is_to_go = |n: u64| self.map.draining.contains(&n) || !self.map.may_hold(n, shard.namespace);
-            let is_substitute = |n: u64| self.map.is_substitute(n, shard.namespace);
+            let is_to_go = |n: u64| self.map.draining.contains(&n) || !self.map.topology().may_hold(n, shard.namespace);
+            let is_substitute = |n: u64| self.map.topology().is_substitute(n, shard.namespace);
             let useless = |n: u64| (self.is_dead(n), is_to_go(n), is_crowded(n), is_substitute(n), n != first);
             let from =
                 shard.replicas.iter().copied().max_by_key(|n| (useless(*n), self.held(shard.namespace, *n), *n))?;
@@ -375,7 +375,7 @@ impl<'a> Planner<'a> {
     /// move would take away the only target of a drain. Only a shard that is known to be large is worth that.
     fn is_pinned(&self, id: u32, shard: &ShardRecord, node: u64) -> bool {
         self.seen.disks.get(&node) == Some(&Disk::Full)
-            && self.usable.iter().filter(|n| self.map.may_hold(**n, shard.namespace)).count() < shard.replicas.len()
+            && self.usable.iter().filter(|n| self.map.topology().may_hold(**n, shard.namespace)).count() < shard.replicas.len()
             && self.seen.loads.get(&id).is_none_or(|load| load.size.amount < LARGE_SHARD_BYTES)
     }
 
@@ -426,7 +426,7 @@ impl<'a> Planner<'a> {
         let mut awaited = self.map.nodes.keys().copied().filter(may_return);
         awaited.any(|n| {
             !others.contains(&n)
-                && self.map.may_hold(n, namespace)
+                && self.map.topology().may_hold(n, namespace)
                 && self.conflicts(n, others) < self.conflicts(to, others)
         })
     }
@@ -439,8 +439,8 @@ impl<'a> Planner<'a> {
 
     fn best_of(&self, nodes: impl Iterator<Item = u64>, namespace: NamespaceId, others: &[u64]) -> Option<u64> {
         let all = |node: u64| self.load.range((node, 0)..=(node, NamespaceId::MAX)).map(|(_, n)| n).sum::<usize>();
-        let free = nodes.filter(|n| !others.contains(n) && self.map.may_hold(*n, namespace));
-        let is_substitute = |node: u64| self.map.is_substitute(node, namespace);
+        let free = nodes.filter(|n| !others.contains(n) && self.map.topology().may_hold(*n, namespace));
+        let is_substitute = |node: u64| self.map.topology().is_substitute(node, namespace);
         free.min_by_key(|n| (self.conflicts(*n, others), is_substitute(*n), self.held(namespace, *n), all(*n), *n))
     }
 

@@ -3,8 +3,8 @@
 //! Many can read the cluster map, so it names subjects by keyed pseudonym only.
 
 use crate::admin_command::Refusal;
-use crate::map::ClusterMap;
-use crate::namespace::{Layout, NamespaceId};
+use crate::map::Shards;
+use crate::namespace::{Layout, NamespaceId, Namespaces, named, site_of};
 use privacy::{Pattern, Pseudonym, Retention, Rules, Selector, Target};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -139,6 +139,67 @@ impl PrivacyPolicy {
         }
     }
 
+    /// The shards that hold clients' data, by the name of their namespace and their slots.
+    #[must_use]
+    pub fn targets(&self, namespaces: &Namespaces, shards: &Shards) -> Vec<Target> {
+        // Until a split is complete, its parent answers for all slots.
+        let serving = shards.iter().filter(|(_, shard)| !shard.is_hidden() && shard.parent().is_none());
+        let targets = serving.filter_map(|(id, shard)| {
+            let namespace = namespaces.get(&shard.namespace).filter(|record| record.layout != Layout::System)?;
+            Some(Target {
+                shard: *id,
+                namespace: namespace.name.clone(),
+                is_coordination: namespace.layout == Layout::Coordination,
+                slots: (shard.slots.start, shard.slots.end),
+                patterns: self.rules_of(namespace.parent.unwrap_or(shard.namespace)).subjects,
+                site: site_of(namespaces, shard.namespace).map(|site| site.name.clone()),
+            })
+        });
+        let mut targets: Vec<Target> = targets.collect();
+        targets.sort_by(|a, b| (&a.namespace, a.slots).cmp(&(&b.namespace, b.slots)));
+        targets
+    }
+
+    /// The patterns of all rules, by the name of their namespace.
+    #[must_use]
+    pub fn patterns_by_name(&self, namespaces: &Namespaces) -> BTreeMap<String, Vec<Pattern>> {
+        let mut patterns = BTreeMap::<_, Vec<_>>::new();
+        for rule in self.rules.values() {
+            let Some(namespace) = namespaces.get(&rule.namespace) else { continue };
+            patterns.entry(namespace.name.clone()).or_default().extend(Pattern::parse(&rule.pattern));
+        }
+        patterns
+    }
+
+    pub(crate) fn apply(&mut self, change: &PrivacyChange, namespaces: &Namespaces, now: WallMs) -> Result<(), Refusal> {
+        let changed = match change {
+            PrivacyChange::AddRule { namespace, pattern } => {
+                let namespace = namespace_for_rules(namespaces, namespace)?;
+                let rule = PrivacyRule { namespace, pattern: pattern.clone(), since_ms: now.0 };
+                self.change(now, |policy| policy.add_rule(rule))
+            }
+            PrivacyChange::SetRetention { namespace, limit } => {
+                let namespace = namespace_for_rules(namespaces, namespace)?;
+                self.change(now, |policy| policy.set_retention(namespace, limit))
+            }
+            PrivacyChange::AddHold(hold) => {
+                hold.namespace.iter().try_for_each(|name| namespace_for_rules(namespaces, name).map(drop))?;
+                self.change(now, |policy| policy.add_hold(hold))
+            }
+            PrivacyChange::Remove(id) => self.change(now, |policy| policy.remove(*id)),
+        };
+        changed.map_err(Refusal::PrivacyPolicy)
+    }
+
+    /// Removes the rules of deleted namespaces, and marks their holds.
+    pub(crate) fn settle(&mut self, namespaces: &Namespaces) {
+        self.rules.retain(|_, rule| namespaces.contains_key(&rule.namespace));
+        self.retention.retain(|_, rule| namespaces.contains_key(&rule.namespace));
+        for hold in self.holds.values_mut() {
+            hold.is_orphaned |= hold.namespace.as_ref().is_some_and(|name| named(namespaces, name).is_none());
+        }
+    }
+
     /// Gives a restored namespace the rules of its backup. Where they conflict with its own, those stay.
     ///
     /// # Errors
@@ -241,81 +302,18 @@ fn check_rule_limit(rules: usize) -> Result<(), String> {
     Ok(())
 }
 
-impl ClusterMap {
-    /// The shards that hold clients' data, by the name of their namespace and their slots.
-    #[must_use]
-    pub fn privacy_targets(&self) -> Vec<Target> {
-        // Until a split is complete, its parent answers for all slots.
-        let serving = self.shards.iter().filter(|(_, shard)| !shard.is_hidden() && shard.parent().is_none());
-        let targets = serving.filter_map(|(id, shard)| {
-            let namespace = self.namespaces.get(&shard.namespace).filter(|record| record.layout != Layout::System)?;
-            Some(Target {
-                shard: *id,
-                namespace: namespace.name.clone(),
-                is_coordination: namespace.layout == Layout::Coordination,
-                slots: (shard.slots.start, shard.slots.end),
-                patterns: self.privacy.rules_of(self.parent_of(shard.namespace)).subjects,
-                site: self.site(shard.namespace).map(|site| site.name.clone()),
-            })
-        });
-        let mut targets: Vec<Target> = targets.collect();
-        targets.sort_by(|a, b| (&a.namespace, a.slots).cmp(&(&b.namespace, b.slots)));
-        targets
+fn namespace_for_rules(namespaces: &Namespaces, name: &str) -> Result<NamespaceId, Refusal> {
+    let (namespace, record) = named(namespaces, name).ok_or_else(|| Refusal::NoNamespace(name.to_owned()))?;
+    if record.layout == Layout::System {
+        return Err(Refusal::PrivacyPolicy("the system namespace cannot have privacy rules".to_owned()));
     }
-
-    /// The patterns of all rules, by the name of their namespace.
-    #[must_use]
-    pub fn privacy_patterns(&self) -> BTreeMap<String, Vec<Pattern>> {
-        let mut patterns = BTreeMap::<_, Vec<_>>::new();
-        for rule in self.privacy.rules.values() {
-            let Some(namespace) = self.namespaces.get(&rule.namespace) else { continue };
-            patterns.entry(namespace.name.clone()).or_default().extend(Pattern::parse(&rule.pattern));
-        }
-        patterns
-    }
-
-    pub(crate) fn change_privacy(&mut self, change: &PrivacyChange, now: WallMs) -> Result<(), Refusal> {
-        let changed = match change {
-            PrivacyChange::AddRule { namespace, pattern } => {
-                let namespace = self.namespace_for_rules(namespace)?;
-                let rule = PrivacyRule { namespace, pattern: pattern.clone(), since_ms: now.0 };
-                self.privacy.change(now, |policy| policy.add_rule(rule))
-            }
-            PrivacyChange::SetRetention { namespace, limit } => {
-                let namespace = self.namespace_for_rules(namespace)?;
-                self.privacy.change(now, |policy| policy.set_retention(namespace, limit))
-            }
-            PrivacyChange::AddHold(hold) => {
-                hold.namespace.iter().try_for_each(|name| self.namespace_for_rules(name).map(drop))?;
-                self.privacy.change(now, |policy| policy.add_hold(hold))
-            }
-            PrivacyChange::Remove(id) => self.privacy.change(now, |policy| policy.remove(*id)),
-        };
-        changed.map_err(Refusal::PrivacyPolicy)
-    }
-
-    fn namespace_for_rules(&self, name: &str) -> Result<NamespaceId, Refusal> {
-        let (namespace, record) = self.namespace(name).ok_or_else(|| Refusal::NoNamespace(name.to_owned()))?;
-        if record.layout == Layout::System {
-            return Err(Refusal::PrivacyPolicy("the system namespace cannot have privacy rules".to_owned()));
-        }
-        Ok(namespace)
-    }
-
-    /// Removes the rules of deleted namespaces, and marks their holds.
-    pub(crate) fn settle_privacy(&mut self) {
-        self.privacy.rules.retain(|_, rule| self.namespaces.contains_key(&rule.namespace));
-        self.privacy.retention.retain(|_, rule| self.namespaces.contains_key(&rule.namespace));
-        let mut holds = std::mem::take(&mut self.privacy.holds);
-        for hold in holds.values_mut() {
-            hold.is_orphaned |= hold.namespace.as_ref().is_some_and(|name| self.namespace(name).is_none());
-        }
-        self.privacy.holds = holds;
-    }
+    Ok(namespace)
 }
+
 
 #[cfg(test)]
 mod tests {
+    use crate::ClusterMap;
     use super::*;
     use crate::testing::{after, map};
     use crate::{AdminCommand, ClusterVersion, Feature};

@@ -1,8 +1,9 @@
 //! The quotas of namespaces and users. They are part of the cluster map, so every node enforces them without a majority.
 
 use crate::admin_command::Refusal;
-use crate::map::ClusterMap;
-use crate::namespace::{Layout, NamespaceId};
+use crate::map::Shards;
+use crate::version::{ClusterVersion, Feature};
+use crate::namespace::{Layout, Namespaces, named};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -125,6 +126,64 @@ impl Quotas {
         let namespaces = self.namespaces.iter().map(|(name, quota)| (QuotaHolder::Namespace(name.clone()), quota));
         namespaces.chain(self.users.iter().map(|(name, quota)| (QuotaHolder::User(name.clone()), quota)))
     }
+
+    pub(crate) fn change(&mut self, change: &QuotaChange, namespaces: &Namespaces) -> Result<(), Refusal> {
+        let (holder, limits) = match change {
+            QuotaChange::Set { holder, limits } => (holder, limits),
+            QuotaChange::FairShares(enabled) => {
+                self.fair_shares_off = !enabled;
+                return Ok(());
+            }
+        };
+        let (quotas, name) = match holder {
+            QuotaHolder::Namespace(name) => match named(namespaces, name) {
+                None => return Err(Refusal::NoNamespace(name.clone())),
+                Some((_, record)) if record.layout == Layout::System => {
+                    return Err(Refusal::Quota("the system namespace cannot have a quota".to_owned()));
+                }
+                Some(_) => (&mut self.namespaces, name),
+            },
+            QuotaHolder::User(name) => (&mut self.users, name),
+        };
+        let mut quota = quotas.remove(name).unwrap_or_default();
+        for (resource, limit) in limits {
+            match limit {
+                Some(limit) => quota.insert(*resource, *limit),
+                None => quota.remove(resource),
+            };
+        }
+        if limits.contains(&(Resource::Rate, None)) && !limits.iter().any(|(resource, _)| *resource == Resource::Burst)
+        {
+            quota.remove(&Resource::Burst);
+        }
+        check(holder, &quota).map_err(Refusal::Quota)?;
+        quotas.extend((!quota.is_empty()).then(|| (name.clone(), quota)));
+        check_totals(self).map_err(Refusal::Quota)
+    }
+
+    /// Drops the quotas of deleted namespaces.
+    pub(crate) fn settle(&mut self, namespaces: &Namespaces) {
+        self.namespaces.retain(|name, _| namespaces.values().any(|record| record.name == *name));
+    }
+
+    /// Adds the quotas of a backup for holders that have none. Returns why some were left out.
+    pub(crate) fn inherit(&mut self, from: &Quotas, namespaces: &Namespaces) -> Vec<Refusal> {
+        self.fair_shares_off |= from.fair_shares_off;
+        let own = Vec::from_iter(self.all().map(|(holder, _)| holder));
+        let mut refusals = Vec::new();
+        for (holder, quota) in from.all().filter(|(holder, _)| !own.contains(holder)) {
+            let limits = quota.iter().map(|(resource, limit)| (*resource, Some(*limit))).collect();
+            if let Err(refusal) = self.change(&QuotaChange::Set { holder: holder.clone(), limits }, namespaces) {
+                // A refused change leaves its quota behind.
+                match &holder {
+                    QuotaHolder::Namespace(name) => self.namespaces.remove(name),
+                    QuotaHolder::User(name) => self.users.remove(name),
+                };
+                refusals.push(refusal);
+            }
+        }
+        refusals
+    }
 }
 
 /// A change of the quotas.
@@ -142,64 +201,18 @@ pub enum QuotaChange {
     FairShares(bool),
 }
 
-impl ClusterMap {
-    /// A namespace's limit on a resource.
-    #[must_use]
-    pub fn namespace_limit(&self, namespace: NamespaceId, resource: Resource) -> Option<u64> {
-        self.quotas.namespaces.get(&self.namespaces.get(&namespace)?.name)?.get(&resource).copied()
-    }
-
-    pub(crate) fn change_quotas(&mut self, change: &QuotaChange) -> Result<(), Refusal> {
-        let (holder, limits) = match change {
-            QuotaChange::Set { holder, limits } => (holder, limits),
-            QuotaChange::FairShares(enabled) => {
-                self.quotas.fair_shares_off = !enabled;
-                return Ok(());
-            }
-        };
-        let (quotas, name) = match holder {
-            QuotaHolder::Namespace(name) => match self.namespace(name) {
-                None => return Err(Refusal::NoNamespace(name.clone())),
-                Some((_, record)) if record.layout == Layout::System => {
-                    return Err(Refusal::Quota("the system namespace cannot have a quota".to_owned()));
-                }
-                Some(_) => (&mut self.quotas.namespaces, name),
-            },
-            QuotaHolder::User(name) => (&mut self.quotas.users, name),
-        };
-        let mut quota = quotas.remove(name).unwrap_or_default();
-        for (resource, limit) in limits {
-            match limit {
-                Some(limit) => quota.insert(*resource, *limit),
-                None => quota.remove(resource),
-            };
-        }
-        if limits.contains(&(Resource::Rate, None)) && !limits.iter().any(|(resource, _)| *resource == Resource::Burst)
-        {
-            quota.remove(&Resource::Burst);
-        }
-        check(holder, &quota).map_err(Refusal::Quota)?;
-        quotas.extend((!quota.is_empty()).then(|| (name.clone(), quota)));
-        check_totals(&self.quotas).map_err(Refusal::Quota)
-    }
-
+impl QuotaChange {
     /// A change of a storage quota drops the namespace's keyspace limit, which would otherwise cap it.
-    pub(crate) fn replace_keyspace_limit(&mut self, change: &QuotaChange) {
-        if let QuotaChange::Set { holder: QuotaHolder::Namespace(name), limits } = change
-            && self.cluster_version.allows(crate::Feature::SingleStorageQuota)
+    pub(crate) fn replace_keyspace_limit(&self, version: ClusterVersion, namespaces: &Namespaces, shards: &mut Shards) {
+        if let QuotaChange::Set { holder: QuotaHolder::Namespace(name), limits } = self
+            && version.allows(Feature::SingleStorageQuota)
             && limits.iter().any(|(resource, _)| *resource == Resource::Storage)
-            && let Some(id) = self.namespace(name).map(|(id, _)| id)
+            && let Some(id) = named(namespaces, name).map(|(id, _)| id)
         {
-            for shard in self.shards.values_mut().filter(|shard| shard.namespace == id) {
+            for shard in shards.values_mut().filter(|shard| shard.namespace == id) {
                 shard.retention.quota_bytes = None;
             }
         }
-    }
-
-    /// Drops the quotas of deleted namespaces.
-    pub(crate) fn settle_quotas(&mut self) {
-        let namespaces = &self.namespaces;
-        self.quotas.namespaces.retain(|name, _| namespaces.values().any(|record| record.name == *name));
     }
 }
 
@@ -237,7 +250,7 @@ mod tests {
     use super::Resource::*;
     use super::*;
     use crate::testing::map;
-    use crate::{AdminCommand, ClusterVersion, Feature};
+    use crate::{AdminCommand, ClusterMap};
 
     fn latest() -> ClusterMap {
         ClusterMap { cluster_version: ClusterVersion::LATEST, ..map(&["a"]) }

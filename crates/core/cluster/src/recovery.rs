@@ -109,7 +109,7 @@ impl ClusterMap {
         inherited: &BTreeSet<u32>,
         emptied: &BTreeSet<u32>,
     ) -> Result<(), Refusal> {
-        lost.iter().try_for_each(|node| self.known(*node))?;
+        lost.iter().try_for_each(|node| self.topology().known(*node))?;
         self.version += VERSION_LEAP;
         let rolled_back =
             BTreeSet::from_iter(inherited.union(emptied).filter_map(|shard| self.namespace_of(ShardId(*shard))));
@@ -148,8 +148,8 @@ impl ClusterMap {
         // Placement keeps the system shard on live nodes. If no remaining node may hold the shard, it begins elsewhere and moves
         // later.
         let mut replicas: Vec<u64> = self.stateful_nodes().collect();
-        if replicas.iter().any(|node| self.may_hold(*node, old.namespace)) {
-            replicas.retain(|node| self.may_hold(*node, old.namespace));
+        if replicas.iter().any(|node| self.topology().may_hold(*node, old.namespace)) {
+            replicas.retain(|node| self.topology().may_hold(*node, old.namespace));
         }
         replicas.sort_by_key(|node| (!self.role(*node).holds_data(), !self.hosts(NodeId(*node), ShardId::SYSTEM)));
         replicas.truncate(old.replicas.len());

@@ -12,7 +12,6 @@
 
 use crate::admin_command::Refusal;
 use crate::map::{ClusterMap, NodeRecord};
-use crate::namespace::{Layout, NamespaceId};
 use crate::version::Feature;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -20,8 +19,6 @@ use std::ops::Range;
 
 /// The numbers that gateways derive from their addresses: far above those that operators choose.
 const GATEWAY_NUMBERS: Range<u64> = 1_000_000_000..2_000_000_000;
-/// The system shard grows to three replicas whatever its replication factor is.
-const SYSTEM_REPLICAS_MIN: usize = 3;
 
 /// What a node is for. Nodes of every role serve clients.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -141,44 +138,6 @@ impl ClusterMap {
         others.filter(|(_, other)| record.shared_address(other).is_some()).map(|(id, _)| *id)
     }
 
-    /// Whether a node's role allows it a replica of a namespace, given the other nodes of the cluster.
-    pub(crate) fn role_allows(&self, node: u64, namespace: NamespaceId) -> bool {
-        self.role_suits(node, namespace)
-            && (!self.is_substitute(node, namespace) || self.lacks_control_nodes(namespace))
-    }
-
-    /// Whether a node's role would allow it a replica of a namespace if no other node could take it.
-    pub(crate) fn role_suits(&self, node: u64, namespace: NamespaceId) -> bool {
-        match self.role(node) {
-            Role::All | Role::Storage => true,
-            Role::Control => self.is_system(namespace),
-            Role::Gateway => false,
-        }
-    }
-
-    /// Whether this is a storage node and the system shard, which it holds only in place of a missing control node.
-    pub(crate) fn is_substitute(&self, node: u64, namespace: NamespaceId) -> bool {
-        self.role(node) == Role::Storage && self.is_system(namespace)
-    }
-
-    /// The refusal for too few nodes. It mentions roles where some nodes did not count because of theirs.
-    pub(crate) fn too_few_nodes(&self, left: usize, replicas: usize) -> Refusal {
-        if self.data_nodes().count() == self.nodes.len() {
-            Refusal::TooFewNodes { left, replicas }
-        } else {
-            Refusal::TooFewWithRole { left, replicas }
-        }
-    }
-
-    fn is_system(&self, namespace: NamespaceId) -> bool {
-        self.namespaces.get(&namespace).is_some_and(|record| record.layout == Layout::System)
-    }
-
-    fn lacks_control_nodes(&self, system: NamespaceId) -> bool {
-        let factor = self.namespaces.get(&system).map_or(1, |record| usize::from(record.replication_factor));
-        let capable = self.candidates(system).filter(|node| self.role(*node) != Role::Storage);
-        capable.count() < factor.max(SYSTEM_REPLICAS_MIN)
-    }
 }
 
 #[cfg(test)]

@@ -138,7 +138,7 @@ pub struct Fleet {
     pub draining: BTreeMap<u64, Option<Load>>,
     /// Dead nodes that are not draining.
     pub dead: BTreeSet<u64>,
-    /// The node that zones and regions can spare best (`ClusterMap::first_to_leave`).
+    /// The node that zones and regions can spare best (`Topology::first_to_leave`).
     pub spare: Option<u64>,
     /// The largest replication factor, which is a minimum for the number of nodes.
     pub replicas: usize,

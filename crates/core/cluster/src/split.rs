@@ -91,8 +91,13 @@ mod tests {
     use crate::admin_command::{AdminCommand, Refusal};
     use crate::testing::map;
     use crate::version::{ClusterVersion, Feature};
-    use crate::{ClusterMap, SLOT_COUNT, SlotRange};
+    use crate::{ClusterMap, SLOT_COUNT, ShardRecord, SlotRange};
     use stdx::{NodeId, ShardId};
+
+    /// The shard that is being formed out of another one.
+    fn child_of(map: &ClusterMap, parent: u32) -> Option<(ShardId, &ShardRecord)> {
+        map.shards.iter().find(|(_, s)| s.parent() == Some(parent)).map(|(id, s)| (ShardId(*id), s))
+    }
 
     fn split(map: &ClusterMap, shard: u32, at: u16) -> Result<ClusterMap, Refusal> {
         map.after(&AdminCommand::Split { shard, at: Some(at) }).map(|after| after.expect("a new shard is a change"))
@@ -104,7 +109,7 @@ mod tests {
         let older = map.to_json();
         let forming = split(&map, 2, 300).unwrap();
         assert_eq!(forming.shards_of(2).collect::<Vec<_>>(), map.shards_of(2).collect::<Vec<_>>());
-        let (child, record) = forming.child_of(ShardId(2)).unwrap();
+        let (child, record) = child_of(&forming, 2).unwrap();
         assert_eq!((child, record.slots), (ShardId(19), SlotRange { start: 300, end: 1023 }));
         assert_eq!(record.replicas, [2, 3, 1], "another node is to lead it");
         assert_eq!(ClusterMap::from_json(&forming.to_json()).unwrap(), forming);
@@ -124,7 +129,7 @@ mod tests {
     fn no_number_is_used_twice() {
         let forming = split(&map(&["", "", ""]), 2, 300).unwrap();
         let abandoned = forming.after(&AdminCommand::Abandon { shard: 19 }).unwrap().unwrap();
-        assert!(abandoned.child_of(ShardId(2)).is_none());
+        assert!(child_of(&abandoned, 2).is_none());
         assert_eq!([18, 19, 20].map(|shard| abandoned.is_gone(ShardId(shard))), [false, true, false]);
         assert!(split(&abandoned, 2, 300).unwrap().shards.contains_key(&20));
     }

@@ -87,7 +87,7 @@ fn obstacles(map: &ClusterMap, found: &BTreeMap<u64, Found>) -> Vec<String> {
         }
     }
     for (id, shard) in &map.shards {
-        let nodes = map.staying().filter(|node| map.role_suits(*node, shard.namespace)).count();
+        let nodes = map.topology().staying().filter(|node| map.topology().role_suits(*node, shard.namespace)).count();
         let wanted = map.namespaces.get(&shard.namespace).map_or(1, |n| usize::from(n.replication_factor)).min(nodes);
         if shard.moving {
             all.push(format!("s{id} is moving"));

@@ -12,7 +12,7 @@
 mod gates;
 
 use crate::admin_command::{AdminCommand, Refusal};
-use crate::map::ClusterMap;
+use crate::map::Nodes;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fmt;
@@ -143,36 +143,12 @@ impl ClusterVersion {
     pub fn is_first(&self) -> bool {
         *self == ClusterVersion::FIRST
     }
-}
 
-impl Default for ClusterVersion {
-    fn default() -> ClusterVersion {
-        ClusterVersion::FIRST
-    }
-}
-
-impl fmt::Display for ClusterVersion {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
-    }
-}
-
-/// A pending raise of the cluster version.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Rise {
-    /// The target version.
-    pub to: ClusterVersion,
-    /// The nodes that have acknowledged it, and will not start with a release that lacks it.
-    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub promised: BTreeSet<u64>,
-}
-
-impl ClusterMap {
-    /// Checks that the cluster version allows a command.
+    /// Checks that this cluster version allows a command.
     ///
     /// # Errors
     /// When a node might not understand it.
-    pub fn permits(&self, command: &AdminCommand) -> Result<(), Refusal> {
+    pub fn permits(self, command: &AdminCommand) -> Result<(), Refusal> {
         let needed = match command {
             AdminCommand::Admit { record, .. } | AdminCommand::Join { record, .. } if !record.role.is_all() => {
                 Feature::Roles
@@ -233,54 +209,66 @@ impl ClusterMap {
             | AdminCommand::DeleteNamespace { .. } => Feature::Namespaces,
             _ => return Ok(()),
         };
-        if self.cluster_version.allows(needed) { Ok(()) } else { Err(Refusal::NotYet(needed)) }
+        if self.allows(needed) { Ok(()) } else { Err(Refusal::NotYet(needed)) }
     }
+}
 
-    /// The cluster version that a joining node must support.
-    #[must_use]
-    pub fn required(&self) -> ClusterVersion {
-        self.rise.as_ref().map_or(self.cluster_version, |rise| rise.to.max(self.cluster_version))
+impl Default for ClusterVersion {
+    fn default() -> ClusterVersion {
+        ClusterVersion::FIRST
     }
+}
 
-    /// The pending cluster version, if the node has not acknowledged it and supports it. `cluster_version_max` is the highest that it supports.
-    #[must_use]
-    pub fn unacknowledged_version(&self, node: u64, cluster_version_max: ClusterVersion) -> Option<ClusterVersion> {
-        let rise = self.rise.as_ref().filter(|_| self.nodes.contains_key(&node))?;
-        (!rise.promised.contains(&node) && rise.to <= cluster_version_max).then_some(rise.to)
+impl fmt::Display for ClusterVersion {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
     }
+}
 
-    /// Begins a raise to `to`, or cancels a pending raise if `to` is already reached.
-    pub(crate) fn raise(&mut self, to: ClusterVersion) -> Result<(), Refusal> {
+/// A pending raise of the cluster version.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Rise {
+    /// The target version.
+    pub to: ClusterVersion,
+    /// The nodes that have acknowledged it, and will not start with a release that lacks it.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub promised: BTreeSet<u64>,
+}
+
+impl Rise {
+    /// Begins a raise to `to`, or cancels the pending one if `to` is already reached.
+    pub(crate) fn begin(pending: &mut Option<Rise>, current: ClusterVersion, to: ClusterVersion) -> Result<(), Refusal> {
         if to > ClusterVersion::LATEST {
             return Err(Refusal::UnknownVersion(to));
         }
-        if self.rise.as_ref().is_none_or(|rise| rise.to != to) {
-            self.rise = (to > self.cluster_version).then(|| Rise { to, promised: BTreeSet::new() });
+        if pending.as_ref().is_none_or(|rise| rise.to != to) {
+            *pending = (to > current).then(|| Rise { to, promised: BTreeSet::new() });
         }
         Ok(())
     }
 
     /// Records a node's acknowledgement of a cluster version.
-    pub(crate) fn acknowledge_version(&mut self, node: u64, version: ClusterVersion) {
-        if let Some(rise) = self.rise.as_mut().filter(|rise| rise.to <= version) {
-            rise.promised.insert(node);
+    pub(crate) fn acknowledge(&mut self, node: u64, version: ClusterVersion) {
+        if self.to <= version {
+            self.promised.insert(node);
         }
     }
 
     /// Completes the pending raise once all nodes have acknowledged it.
-    pub(crate) fn settle_cluster_version(&mut self) {
-        let Some(rise) = &mut self.rise else { return };
+    pub(crate) fn settle(pending: &mut Option<Rise>, current: &mut ClusterVersion, nodes: &Nodes) {
+        let Some(rise) = pending else { return };
         // A node that reuses the number of a removed node has acknowledged nothing.
-        rise.promised.retain(|id| self.nodes.contains_key(id));
-        if rise.promised.len() == self.nodes.len() {
-            self.cluster_version = rise.to;
-            self.rise = None;
+        rise.promised.retain(|id| nodes.contains_key(id));
+        if rise.promised.len() == nodes.len() {
+            *current = rise.to;
+            *pending = None;
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use crate::ClusterMap;
     use super::*;
     use crate::testing::{after, map, node};
 

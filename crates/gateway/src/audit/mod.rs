@@ -87,7 +87,7 @@ impl Auditor {
     /// Follows the policy of a cluster map.
     pub fn adopt_map(&self, map: &ClusterMap) {
         self.enabled.store(self.settings.required || map.audit.enabled, Relaxed);
-        let patterns = map.privacy_patterns();
+        let patterns = map.privacy.patterns_by_name(&map.namespaces);
         self.names.write().patterns = patterns;
     }
 

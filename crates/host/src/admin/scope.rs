@@ -30,7 +30,7 @@ impl Scope {
     /// Whether it includes a record that names a namespace and begins at `time`. A tenant has none of an earlier namespace
     /// with the same name.
     pub fn has_record(&self, map: &ClusterMap, namespace: &str, time: WallMs) -> bool {
-        self.is_cluster() || (self.has(namespace) && time.0 > map.last_deletion(namespace).time_ms)
+        self.is_cluster() || (self.has(namespace) && time.0 > map.deletions.last(namespace, &map.namespaces).time_ms)
     }
 
     /// The same for a legal hold. A tenant has none that covers all namespaces.

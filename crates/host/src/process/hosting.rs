@@ -190,7 +190,7 @@ impl Node {
     /// The faults of any write.
     pub async fn run_admin_command(&self, command: &AdminCommand) -> AdminOutcome {
         // A leader of an earlier release could not explain this refusal.
-        if let Err(refusal) = self.shared.table().map.permits(command) {
+        if let Err(refusal) = self.shared.table().map.cluster_version.permits(command) {
             return Ok(Err(refusal.into()));
         }
         admin_outcome(self.call_system(self.gateway.control(ShardId::SYSTEM, command.clone().into())).await)

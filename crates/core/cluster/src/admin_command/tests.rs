@@ -1,3 +1,4 @@
+use crate::ClusterMap;
 use super::*;
 use crate::testing::{map, node};
 

@@ -1,10 +1,11 @@
 //! When each namespace name was last deleted. Audit records, usage and erasures name their namespace and outlive it,
 //! so this tells a namespace's own history from that of an earlier tenant with the same name.
 //!
-//! Invariant: [`ClusterMap::last_deletion`] is never earlier than the deletion itself. Where that is forgotten, it is later.
+//! Invariant: [`Deletions::last`] is never earlier than the deletion itself. Where that is forgotten, it is later.
 
 use crate::map::ClusterMap;
-use crate::version::Feature;
+use super::{Namespaces, named};
+use crate::version::{ClusterVersion, Feature};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use stdx::WallMs;
@@ -36,15 +37,62 @@ impl Deletions {
     /// The deletions behind a backup's state at `time`. With a bound, they list the namespaces that are exempt from it.
     pub(crate) fn of_backup(backup: &ClusterMap, time: WallMs) -> Deletions {
         let mut deletions = backup.deletions.clone();
-        if backup.has_unrecorded_deletions() {
+        if Past::of(backup).has_unrecorded_deletions {
             deletions.forgotten = Some(Deletion { time_ms: time.0 });
         }
         if deletions.forgotten.is_some() {
-            for name in backup.namespace_names() {
+            for name in names_in(&backup.namespaces) {
                 deletions.names.entry(name).or_default();
             }
         }
         deletions
+    }
+
+    /// The end of the last earlier namespace that had this name, or may have had it.
+    #[must_use]
+    pub fn last(&self, name: &str, namespaces: &Namespaces) -> Deletion {
+        let forgotten = || self.forgotten.filter(|_| named(namespaces, name).is_none());
+        self.names.get(name).copied().or_else(forgotten).unwrap_or_default()
+    }
+
+    /// Records the namespaces that a change of the map has deleted.
+    pub(crate) fn settle(&mut self, before: Past<'_>, namespaces: &Namespaces, version: ClusterVersion, now: WallMs) {
+        if !version.allows(Feature::DeletionRecords) {
+            return;
+        }
+        let deletion = Deletion { time_ms: now.0 };
+        if before.has_unrecorded_deletions {
+            self.forgotten = Some(deletion);
+        }
+        if namespaces == before.namespaces {
+            return;
+        }
+        let (old, new) = (names_in(before.namespaces), names_in(namespaces));
+        let Deletions { names, forgotten } = self;
+        for name in old.difference(&new) {
+            let last = names.entry(name.clone()).or_default();
+            *last = deletion.max(*last);
+        }
+        if let Some(forgotten) = *forgotten {
+            for name in new.difference(&old) {
+                names.entry(name.clone()).or_insert(forgotten);
+            }
+        }
+        self.forget_oldest(&new);
+    }
+
+    /// Adds the deletions of another cluster, whose records this one has restored.
+    pub(crate) fn inherit(&mut self, from: &Deletions, namespaces: &Namespaces) {
+        let in_use = names_in(namespaces);
+        let names = BTreeSet::from_iter(in_use.iter().chain(from.names.keys()).chain(self.names.keys()).cloned());
+        for name in names {
+            if let Some(inherited) = from.bound(&name) {
+                let later = inherited.max(self.bound(&name).unwrap_or_default());
+                self.names.insert(name, later);
+            }
+        }
+        self.forgotten = self.forgotten.max(from.forgotten);
+        self.forget_oldest(&in_use);
     }
 
     fn bound(&self, name: &str) -> Option<Deletion> {
@@ -61,70 +109,30 @@ impl Deletions {
     }
 }
 
-impl ClusterMap {
-    /// The end of the last earlier namespace that had this name, or may have had it.
-    #[must_use]
-    pub fn last_deletion(&self, name: &str) -> Deletion {
-        let forgotten = || self.deletions.forgotten.filter(|_| self.namespace(name).is_none());
-        self.deletions.names.get(name).copied().or_else(forgotten).unwrap_or_default()
-    }
+/// What a cluster map tells of earlier namespaces, besides its deletions.
+#[derive(Clone, Copy)]
+pub(crate) struct Past<'a> {
+    namespaces: &'a Namespaces,
+    has_unrecorded_deletions: bool,
+}
 
-    /// Records the namespaces that a change of the map `before` has deleted.
-    pub(crate) fn settle_deletions(&mut self, before: &ClusterMap, now: WallMs) {
-        if !self.cluster_version.allows(Feature::DeletionRecords) {
-            return;
-        }
-        let deletion = Deletion { time_ms: now.0 };
-        if before.has_unrecorded_deletions() {
-            self.deletions.forgotten = Some(deletion);
-        }
-        if self.namespaces == before.namespaces {
-            return;
-        }
-        let (old, new) = (before.namespace_names(), self.namespace_names());
-        let Deletions { names, forgotten } = &mut self.deletions;
-        for name in old.difference(&new) {
-            let last = names.entry(name.clone()).or_default();
-            *last = deletion.max(*last);
-        }
-        if let Some(forgotten) = *forgotten {
-            for name in new.difference(&old) {
-                names.entry(name.clone()).or_insert(forgotten);
-            }
-        }
-        self.deletions.forget_oldest(&new);
+impl Past<'_> {
+    pub(crate) fn of(map: &ClusterMap) -> Past<'_> {
+        // Earlier cluster versions record no deletions. A cluster that never added a shard has had none.
+        let has_unrecorded_deletions = !map.cluster_version.allows(Feature::DeletionRecords) && map.next_shard != 0;
+        Past { namespaces: &map.namespaces, has_unrecorded_deletions }
     }
+}
 
-    /// Adds the deletions of another cluster, whose records this one has restored.
-    pub(crate) fn inherit_deletions(&mut self, from: &Deletions) {
-        let in_use = self.namespace_names();
-        let own = &mut self.deletions;
-        let names = BTreeSet::from_iter(in_use.iter().chain(from.names.keys()).chain(own.names.keys()).cloned());
-        for name in names {
-            if let Some(inherited) = from.bound(&name) {
-                let later = inherited.max(own.bound(&name).unwrap_or_default());
-                own.names.insert(name, later);
-            }
-        }
-        own.forgotten = own.forgotten.max(from.forgotten);
-        own.forget_oldest(&in_use);
-    }
-
-    /// Earlier cluster versions record no deletions. A cluster that never added a shard has had none.
-    fn has_unrecorded_deletions(&self) -> bool {
-        !self.cluster_version.allows(Feature::DeletionRecords) && self.next_shard != 0
-    }
-
-    fn namespace_names(&self) -> BTreeSet<String> {
-        self.namespaces.values().filter(|record| !record.hidden).map(|record| record.name.clone()).collect()
-    }
+fn names_in(namespaces: &Namespaces) -> BTreeSet<String> {
+    namespaces.values().filter(|record| !record.hidden).map(|record| record.name.clone()).collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::testing::map;
-    use crate::{AdminCommand, ClusterVersion, Layout, NamespaceSettings};
+    use crate::{AdminCommand, Layout, NamespaceSettings};
 
     fn create(map: &mut ClusterMap, name: &str) {
         let (name, settings) = (name.to_owned(), NamespaceSettings::default());
@@ -138,7 +146,7 @@ mod tests {
     }
 
     fn times<const N: usize>(map: &ClusterMap, names: [&str; N]) -> [u64; N] {
-        names.map(|name| map.last_deletion(name).time_ms)
+        names.map(|name| map.deletions.last(name, &map.namespaces).time_ms)
     }
 
     #[test]
@@ -169,8 +177,8 @@ mod tests {
             create_and_delete(&mut before, "both", 7);
             let mut rebuilt = before.clone();
             create(&mut rebuilt, "kept");
-            rebuilt.inherit_deletions(&Deletions::of_backup(&backup, WallMs(9)));
-            rebuilt.settle_deletions(&before, WallMs(10));
+            rebuilt.deletions.inherit(&Deletions::of_backup(&backup, WallMs(9)), &rebuilt.namespaces);
+            rebuilt.deletions.settle(Past::of(&before), &rebuilt.namespaces, rebuilt.cluster_version, WallMs(10));
             create(&mut rebuilt, "reused");
             assert_eq!(times(&rebuilt, ["kept", "reused", "both"]), expected);
         }
@@ -183,7 +191,7 @@ mod tests {
         create_and_delete(&mut old, "reused", 5);
         assert!(old.deletions.is_default());
         let mut new = ClusterMap { cluster_version: ClusterVersion::LATEST, ..old.clone() };
-        new.settle_deletions(&old, WallMs(9));
+        new.deletions.settle(Past::of(&old), &new.namespaces, new.cluster_version, WallMs(9));
         create(&mut new, "reused");
         assert_eq!(times(&new, ["kept", "reused"]), [0, 9]);
     }

@@ -14,10 +14,15 @@ mod tests;
 use crate::admin_command::{REPLICAS_MAX, Refusal};
 use crate::admission::is_zero;
 use crate::keyspace::is_name;
-use crate::map::{ClusterMap, SHARDS_DEFAULT, ShardRecord, even_slots};
+use crate::map::{ClusterMap, SHARDS_DEFAULT, ShardRecord, Shards, even_slots};
+use crate::quota::Resource;
 use crate::version::Feature;
 use command::Consistency;
 pub use deletions::{Deletion, Deletions};
+pub(crate) use deletions::Past;
+use ports::Ports;
+pub(crate) use resize::resize_step;
+pub(crate) use sites::{check_sites, site_of, sites_of};
 pub use resize::{Resize, SINGLE_SHARDS_MAX};
 use serde::{Deserialize, Serialize};
 pub use sites::{SITES_MAX, Site, SiteChange, SiteState, Sites};
@@ -26,6 +31,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Number of a namespace.
 pub type NamespaceId = u32;
+/// [`ClusterMap::namespaces`].
+pub(crate) type Namespaces = BTreeMap<NamespaceId, NamespaceRecord>;
 
 /// The namespace behind `listen.redis`.
 pub const DEFAULT_NAMESPACE: NamespaceId = 1;
@@ -184,6 +191,23 @@ impl ClusterMap {
         self.namespaces.contains_key(&namespace) && self.shards_of(namespace).all(|(_, shard)| shard.forming.is_none())
     }
 
+    /// The host and port at which a node serves a namespace's own port, if it has one.
+    #[must_use]
+    pub fn namespace_port(&self, namespace: NamespaceId, node: u64) -> Option<(&str, u16)> {
+        Ports { nodes: &self.nodes, namespaces: &self.namespaces, offsets: &self.port_offsets }.address(namespace, node)
+    }
+
+    /// A namespace's limit on a resource.
+    #[must_use]
+    pub fn namespace_limit(&self, namespace: NamespaceId, resource: Resource) -> Option<u64> {
+        self.quotas.namespaces.get(&self.namespaces.get(&namespace)?.name)?.get(&resource).copied()
+    }
+
+    /// Whether a namespace or a keyspace has this name.
+    pub(crate) fn has_name(&self, name: &str) -> bool {
+        self.namespace(name).is_some() || self.keyspace(name).is_ok()
+    }
+
     /// The group within which placement evens out replicas and leaders. Namespaces of one shard are balanced together, by layout.
     pub(crate) fn pool(&self, namespace: NamespaceId) -> NamespaceId {
         match self.namespaces.get(&namespace).map(|record| (record.layout, record.initial_shards)) {
@@ -231,7 +255,7 @@ impl ClusterMap {
         if !is_name(name) {
             return Err(Refusal::NamespaceName(name.to_owned()));
         }
-        if BUILT_IN.contains(&name) || self.namespace(name).is_some() || self.keyspace(name).is_ok() {
+        if BUILT_IN.contains(&name) || self.has_name(name) {
             return Err(Refusal::NamespaceExists(name.to_owned()));
         }
         self.check_not_restoring(name)?;
@@ -273,14 +297,14 @@ impl ClusterMap {
         }
         settings.sites.iter().try_for_each(|names| self.found_sites(id, names))?;
         self.configure_sites(id, settings)?;
-        let nodes = self.holders(id).count();
+        let nodes = self.topology().holders(id).count();
         if nodes < usize::from(replicas) && (settings.replicas.is_some() || settings.regions.is_some()) {
-            let anywhere = self.too_few_nodes(nodes, usize::from(replicas));
+            let anywhere = self.topology().too_few_nodes(nodes, usize::from(replicas));
             return Err(if is_anywhere { anywhere } else { Refusal::TooFewInRegions { nodes, replicas } });
         }
         if settings.port.is_some() {
-            self.assign_port_offsets();
-            self.check_port(id)?;
+            ports::assign_offsets(&mut self.port_offsets, &self.nodes, &self.namespaces);
+            Ports { nodes: &self.nodes, namespaces: &self.namespaces, offsets: &self.port_offsets }.check(id)?;
         }
         Ok(())
     }
@@ -302,9 +326,9 @@ impl ClusterMap {
             return;
         }
         self.promote_keyspaces();
-        self.settle_resizes();
+        resize::settle_resizes(&mut self.namespaces, &self.shards);
         self.settle_sites(before);
-        let (old, new) = (before.shapes(), self.shapes());
+        let (old, new) = (shapes(&before.shards), shapes(&self.shards));
         let restoring: BTreeSet<_> = self.restores.values().flat_map(|restore| restore.namespaces.keys()).collect();
         self.namespaces.retain(|id, record| {
             record.is_built_in() || record.sites.is_some() || new.contains_key(id) || restoring.contains(id)
@@ -313,7 +337,7 @@ impl ClusterMap {
         for (id, record) in &mut self.namespaces {
             record.generation += u64::from(old.get(id).is_some_and(|shape| Some(shape) != new.get(id)));
         }
-        self.assign_port_offsets();
+        ports::assign_offsets(&mut self.port_offsets, &self.nodes, &self.namespaces);
     }
 
     /// Gives each keyspace that is a shard of `coordination` its own namespace, with the same policy. Keyspace names were never checked
@@ -332,12 +356,18 @@ impl ClusterMap {
         }
     }
 
-    /// For each namespace, everything that decides which log holds a key's history.
-    fn shapes(&self) -> BTreeMap<NamespaceId, Vec<impl PartialEq + use<>>> {
-        let mut shapes: BTreeMap<_, Vec<_>> = BTreeMap::new();
-        for (id, shard) in self.shards.iter().filter(|(_, shard)| !shard.is_hidden()) {
-            shapes.entry(shard.namespace).or_default().push((*id, shard.slots, shard.merging, shard.recovered));
-        }
-        shapes
+}
+
+/// The namespace that users know by this name.
+pub(crate) fn named<'a>(namespaces: &'a Namespaces, name: &str) -> Option<(NamespaceId, &'a NamespaceRecord)> {
+    namespaces.iter().find(|(_, n)| n.name == name && n.is_listed()).map(|(id, n)| (*id, n))
+}
+
+/// For each namespace, everything that decides which log holds a key's history.
+fn shapes(shards: &Shards) -> BTreeMap<NamespaceId, Vec<impl PartialEq + use<>>> {
+    let mut shapes: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for (id, shard) in shards.iter().filter(|(_, shard)| !shard.is_hidden()) {
+        shapes.entry(shard.namespace).or_default().push((*id, shard.slots, shard.merging, shard.recovered));
     }
+    shapes
 }

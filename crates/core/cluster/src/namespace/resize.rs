@@ -1,10 +1,10 @@
 //! Changing the number of a namespace's shards. The map holds the wanted boundaries, and placement reaches them by splits and merges.
 
-use super::sites::refuse;
-use super::{CLUSTER_SHARDS_MAX, Layout, NamespaceId};
+use super::sites::{refuse, sites_of};
+use super::{CLUSTER_SHARDS_MAX, Layout, NamespaceId, Namespaces};
 use crate::SlotRange;
 use crate::admin_command::{AdminCommand, Refusal};
-use crate::map::{ClusterMap, SHARDS_MAX, ShardRecord, even_slots};
+use crate::map::{ClusterMap, SHARDS_MAX, ShardRecord, Shards, even_slots, serving};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -77,57 +77,58 @@ impl ClusterMap {
         Ok(())
     }
 
-    fn is_trading_slots(&self, namespace: NamespaceId) -> bool {
-        self.shards.values().any(|s| s.namespace == namespace && (s.forming.is_some() || s.merging.is_some()))
-    }
+}
 
-    /// The next split or merge of a namespace's resize. They run one at a time.
-    pub(crate) fn resize_step(&self, namespace: NamespaceId) -> Option<AdminCommand> {
-        let resize = self.namespaces.get(&namespace)?.resize.as_ref()?;
-        if self.is_trading_slots(namespace) {
-            return None;
-        }
-        let shards = Vec::from_iter(self.shards_of(namespace).map(|(id, shard)| (id.0, shard.slots)));
-        let missing =
-            |slots: SlotRange| Vec::from_iter(resize.first_slots.range(slots.start + 1..slots.end + 1).copied());
-        // Halving copies each key the fewest times.
-        let split = |(shard, slots): &(u32, SlotRange)| {
-            let missing = missing(*slots);
-            missing.get(missing.len() / 2).map(|at| AdminCommand::Split { shard: *shard, at: Some(*at) })
-        };
-        let surplus = shards.iter().filter(|(_, slots)| !resize.first_slots.contains(&slots.start));
-        let Some(merged) = surplus.min_by_key(|(_, slots)| slots.start).filter(|_| self.sites(namespace).is_none())
-        else {
-            return split(shards.iter().max_by_key(|(_, slots)| missing(*slots).len())?);
-        };
-        // A merge moves only slots that stay together, while there is room for the splits that this takes.
-        let has_room = shards.len() < SHARDS_MAX.into() && self.shards.len() < CLUSTER_SHARDS_MAX;
-        let neighbour = shards.iter().find(|(_, slots)| slots.end + 1 == merged.1.start)?;
-        Some(
-            split(neighbour)
-                .or_else(|| split(merged))
-                .filter(|_| has_room)
-                .unwrap_or(AdminCommand::Merge { shard: merged.0 }),
-        )
-    }
+fn is_trading_slots(shards: &Shards, namespace: NamespaceId) -> bool {
+    shards.values().any(|s| s.namespace == namespace && (s.forming.is_some() || s.merging.is_some()))
+}
 
-    /// Removes the resizes that have reached their boundaries.
-    pub(super) fn settle_resizes(&mut self) {
-        let is_complete = |id: NamespaceId, resize: &Resize| {
-            let starts = BTreeSet::from_iter(self.shards_of(id).map(|(_, shard)| shard.slots.start));
-            // A site keeps the shards that its load has split off meanwhile.
-            !self.is_trading_slots(id)
-                && if self.sites(id).is_some() {
-                    starts.is_empty() || starts.is_superset(&resize.first_slots)
-                } else {
-                    starts == resize.first_slots
-                }
-        };
-        let complete =
-            self.namespaces.iter().filter(|(id, record)| record.resize.as_ref().is_some_and(|r| is_complete(**id, r)));
-        for id in Vec::from_iter(complete.map(|(id, _)| *id)) {
-            self.namespaces.entry(id).and_modify(|record| record.resize = None);
-        }
+/// The next split or merge of a namespace's resize. They run one at a time.
+pub(crate) fn resize_step(namespaces: &Namespaces, shards: &Shards, namespace: NamespaceId) -> Option<AdminCommand> {
+    let resize = namespaces.get(&namespace)?.resize.as_ref()?;
+    if is_trading_slots(shards, namespace) {
+        return None;
+    }
+    let own = Vec::from_iter(serving(shards, namespace).map(|(id, shard)| (id.0, shard.slots)));
+    let missing =
+        |slots: SlotRange| Vec::from_iter(resize.first_slots.range(slots.start + 1..slots.end + 1).copied());
+    // Halving copies each key the fewest times.
+    let split = |(shard, slots): &(u32, SlotRange)| {
+        let missing = missing(*slots);
+        missing.get(missing.len() / 2).map(|at| AdminCommand::Split { shard: *shard, at: Some(*at) })
+    };
+    let surplus = own.iter().filter(|(_, slots)| !resize.first_slots.contains(&slots.start));
+    let Some(merged) = surplus.min_by_key(|(_, slots)| slots.start).filter(|_| sites_of(namespaces, namespace).is_none())
+    else {
+        return split(own.iter().max_by_key(|(_, slots)| missing(*slots).len())?);
+    };
+    // A merge moves only slots that stay together, while there is room for the splits that this takes.
+    let has_room = own.len() < SHARDS_MAX.into() && shards.len() < CLUSTER_SHARDS_MAX;
+    let neighbour = own.iter().find(|(_, slots)| slots.end + 1 == merged.1.start)?;
+    Some(
+        split(neighbour)
+            .or_else(|| split(merged))
+            .filter(|_| has_room)
+            .unwrap_or(AdminCommand::Merge { shard: merged.0 }),
+    )
+}
+
+/// Removes the resizes that have reached their boundaries.
+pub(super) fn settle_resizes(namespaces: &mut Namespaces, shards: &Shards) {
+    let is_complete = |id: NamespaceId, resize: &Resize| {
+        let starts = BTreeSet::from_iter(serving(shards, id).map(|(_, shard)| shard.slots.start));
+        // A site keeps the shards that its load has split off meanwhile.
+        !is_trading_slots(shards, id)
+            && if sites_of(namespaces, id).is_some() {
+                starts.is_empty() || starts.is_superset(&resize.first_slots)
+            } else {
+                starts == resize.first_slots
+            }
+    };
+    let complete =
+        namespaces.iter().filter(|(id, record)| record.resize.as_ref().is_some_and(|r| is_complete(**id, r)));
+    for id in Vec::from_iter(complete.map(|(id, _)| *id)) {
+        namespaces.entry(id).and_modify(|record| record.resize = None);
     }
 }
 
@@ -140,7 +141,7 @@ mod tests {
     fn resized(map: &ClusterMap, shards: u16) -> ClusterMap {
         let after = |map: &ClusterMap, command| map.after(&command).unwrap().unwrap();
         let mut map = after(map, AdminCommand::Resize { name: "default".into(), shards });
-        while let Some(step) = map.resize_step(DEFAULT_NAMESPACE) {
+        while let Some(step) = resize_step(&map.namespaces, &map.shards, DEFAULT_NAMESPACE) {
             let number = map.peek_number();
             let end = match step {
                 AdminCommand::Merge { shard } => AdminCommand::EndMerge { shard, number, merged: true },

@@ -8,9 +8,10 @@
 //!
 //! Invariants: at least one site serves; every ID is below the version of the list.
 
-use super::{CLUSTER_SHARDS_MAX, Layout, NAMESPACES_MAX, NamespaceId, NamespaceRecord, Spread};
+use super::{CLUSTER_SHARDS_MAX, Layout, NAMESPACES_MAX, NamespaceId, NamespaceRecord, Namespaces, Spread};
 use crate::admin_command::Refusal;
-use crate::map::{ClusterMap, NodeRecord, ShardRecord};
+use crate::map::{ClusterMap, NodeRecord, ShardRecord, Shards, serving};
+use crate::topology::Topology;
 use command::Consistency;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -145,7 +146,7 @@ impl ClusterMap {
     /// The sites of an available namespace, by its ID or that of any site.
     #[must_use]
     pub fn sites(&self, id: NamespaceId) -> Option<&Sites> {
-        self.namespaces.get(&self.parent_of(id))?.sites.as_ref()
+        sites_of(&self.namespaces, id)
     }
 
     /// The site with this ID.
@@ -165,11 +166,6 @@ impl ClusterMap {
     pub fn is_in_other_site(&self, node: u64, site: NamespaceId) -> bool {
         let mut others = self.sites(site).into_iter().flat_map(Sites::serving).filter(|(id, _)| *id != site);
         others.any(|(_, other)| self.nodes.get(&node).is_some_and(|node| other.contains(node)))
-    }
-
-    fn sites_mut(&mut self, id: NamespaceId) -> &mut Sites {
-        let record = self.namespaces.get_mut(&self.parent_of(id));
-        record.and_then(|record| record.sites.as_mut()).expect("the caller has found the sites")
     }
 
     /// Makes a namespace its own first site.
@@ -211,20 +207,128 @@ impl ClusterMap {
         if let Some(level @ Consistency::Bounded(_)) = self.namespaces[&id].consistency {
             return refuse(format!("a namespace with sites cannot serve {level} reads"));
         }
-        let sites = self.sites_mut(id);
+        let sites = sites_mut(&mut self.namespaces, id);
         sites.allows_conditions = settings.allows_conditions.unwrap_or(sites.allows_conditions);
         let moves = settings.replicas.is_some() || settings.regions.is_some() || settings.sites.is_some();
-        if moves { self.check_site_places(id) } else { Ok(()) }
+        if moves { self.topology().check_site_places(id) } else { Ok(()) }
     }
 
+    /// Adds an empty site with the slot ranges of the main copy.
+    pub(crate) fn add_site(&mut self, parent: NamespaceId, name: &str, state: SiteState) -> Result<(), Refusal> {
+        self.topology().check_place(parent, name)?;
+        let (site, attached) = (Site::new(name, state), || self.sites(parent).into_iter().flat_map(Sites::attached));
+        let overlaps = |other: &Site| self.nodes.values().any(|node| site.contains(node) && other.contains(node));
+        if let Some((_, other)) = attached().find(|(_, other)| overlaps(other)) {
+            return refuse(format!("the nodes of {name:?} already hold site {:?}", other.name));
+        }
+        if attached().count() >= SITES_MAX {
+            return refuse(format!("a namespace has at most {SITES_MAX} sites"));
+        }
+        let ranges = Vec::from_iter(self.shards_of(self.main_copy(parent)).map(|(_, shard)| shard.slots));
+        if self.namespaces.len() >= NAMESPACES_MAX || self.shards.len() + ranges.len() > CLUSTER_SHARDS_MAX {
+            return Err(Refusal::TooManyNamespaces);
+        }
+        let (id, shared) = (self.peek_number(), self.namespaces[&parent].clone());
+        let replicas = usize::from(shared.replication_factor);
+        self.namespaces.insert(id, NamespaceRecord { parent: Some(parent), sites: None, port: None, ..shared });
+        sites_mut(&mut self.namespaces, parent).members.insert(id, site);
+        let mut spread = Spread::new(self, id);
+        ranges.into_iter().try_for_each(|slots| self.form(ShardRecord::new(id, slots, spread.next(replicas)), None))
+    }
+
+    /// Adds a joining site if the cluster can hold it.
+    pub(crate) fn try_add_site(&mut self, parent: NamespaceId, name: &str) {
+        let mut trial = self.clone();
+        if trial.add_site(parent, name, SiteState::Joining).is_ok() {
+            *self = trial;
+        }
+    }
+
+    pub(crate) fn change_sites(&mut self, change: &SiteChange) -> Result<(), Refusal> {
+        let namespace_of = |shard: u32| self.shards.get(&shard).map(|record| record.namespace);
+        match change {
+            SiteChange::Add { namespace, site } => {
+                self.add_site(self.available(namespace)?, site, SiteState::Joining)?
+            }
+            SiteChange::Remove { namespace, site, force } => {
+                let parent = self.available(namespace)?;
+remove_site(&mut self.namespaces, &mut self.shards, parent, site, *force)?
+            }
+            SiteChange::Done(shard, state) => {
+                if let Some(id) = namespace_of(*shard).filter(|id| self.site(*id).is_some_and(|site| site.state == *state)) {
+                    sites_mut(&mut self.namespaces, id).members.entry(id).and_modify(|site| _ = site.done.insert(*shard));
+                }
+            }
+            SiteChange::RolledBack(shard, version) => {
+                if let Some(id) = namespace_of(*shard).filter(|id| self.sites(*id).is_some_and(|s| s.version == *version)) {
+                    self.replace_site(id);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn available(&self, name: &str) -> Result<NamespaceId, Refusal> {
+        self.check_not_restoring(name)?;
+        let (id, record) = self.namespace(name).ok_or_else(|| Refusal::NoNamespace(name.to_owned()))?;
+        if record.sites.is_some() {
+            Ok(id)
+        } else {
+            refuse(format!(
+                "namespace {name} has no sites; `polder namespace set {name} --site A --site B` converts it"
+            ))
+        }
+    }
+
+    /// Separates a site that has lost committed state from those that know that state, and adds new sites in place of the
+    /// separated ones. The only serving site stays, and all others are replaced.
+    pub(crate) fn replace_site(&mut self, id: NamespaceId) {
+        let Some(sites) = self.sites(id).filter(|sites| sites.attached().any(|(member, _)| member == id)) else {
+            return;
+        };
+        let (parent, is_alone) = (self.parent_of(id), sites.serving().all(|(other, _)| other == id));
+        let replaced = sites.attached().filter(|(other, _)| (*other == id) != is_alone);
+        for (old, site) in Vec::from_iter(replaced.map(|(id, site)| (id, site.clone()))) {
+            if site.state == SiteState::Joining {
+                delete_site(&mut self.namespaces, &mut self.shards, old);
+            } else {
+                sites_mut(&mut self.namespaces, parent).members.insert(old, Site::new(&site.name, SiteState::Detached));
+            }
+            if site.state != SiteState::Leaving {
+                self.try_add_site(parent, &site.name);
+            }
+        }
+    }
+
+    /// Gives each site its parent's policy, and each list that differs from the one `before` a new version.
+    pub(super) fn settle_sites(&mut self, before: &ClusterMap) {
+        let changing = self.namespaces.keys().filter(|id| self.site(**id).is_some_and(|site| !site.done.is_empty()));
+        Vec::from_iter(changing.copied()).into_iter().for_each(|id| complete_state(&mut self.namespaces, &mut self.shards, id));
+        let parents =
+            self.namespaces.iter().filter_map(|(id, record)| Some((*id, record.sites.clone()?, record.clone())));
+        for (parent, sites, policy) in Vec::from_iter(parents) {
+            if before.sites(parent).is_none_or(|old| sites.differs_from(old)) {
+                sites_mut(&mut self.namespaces, parent).version = self.next_number();
+            }
+            for id in sites.members.keys() {
+                let Some(record) = self.namespaces.get_mut(id) else { continue };
+                (record.replication_factor, record.consistency) = (policy.replication_factor, policy.consistency);
+                record.regions.clone_from(&policy.regions);
+            }
+        }
+    }
+
+}
+
+impl Topology<'_> {
     /// Refuses a replication factor or a residency rule that a site cannot follow.
-    pub(crate) fn check_site_places(&self, id: NamespaceId) -> Result<(), Refusal> {
-        self.sites(id).into_iter().flat_map(Sites::attached).try_for_each(|(_, site)| self.check_place(id, &site.name))
+    pub(crate) fn check_site_places(self, id: NamespaceId) -> Result<(), Refusal> {
+        sites_of(self.namespaces, id).into_iter().flat_map(Sites::attached).try_for_each(|(_, site)| self.check_place(id, &site.name))
     }
 
     /// Refuses a region or zone that cannot hold a site of the namespace.
-    pub(crate) fn check_place(&self, id: NamespaceId, name: &str) -> Result<(), Refusal> {
-        let (record, site) = (&self.namespaces[&id], Site::new(name, SiteState::Joining));
+    pub(crate) fn check_place(self, id: NamespaceId, name: &str) -> Result<(), Refusal> {
+        let (record, site) = (self.namespaces[&id], Site::new(name, SiteState::Joining));
         let inside = Vec::from_iter(self.staying().filter(|node| site.contains(&self.nodes[node])));
         if inside.is_empty() || name.is_empty() {
             let places = self.nodes.values().flat_map(|node| [node.region.as_str(), node.zone.as_str()]);
@@ -245,157 +349,73 @@ impl ClusterMap {
         }
         Ok(())
     }
+}
 
-    /// Adds an empty site with the slot ranges of the main copy.
-    pub(crate) fn add_site(&mut self, parent: NamespaceId, name: &str, state: SiteState) -> Result<(), Refusal> {
-        self.check_place(parent, name)?;
-        let (site, attached) = (Site::new(name, state), || self.sites(parent).into_iter().flat_map(Sites::attached));
-        let overlaps = |other: &Site| self.nodes.values().any(|node| site.contains(node) && other.contains(node));
-        if let Some((_, other)) = attached().find(|(_, other)| overlaps(other)) {
-            return refuse(format!("the nodes of {name:?} already hold site {:?}", other.name));
-        }
-        if attached().count() >= SITES_MAX {
-            return refuse(format!("a namespace has at most {SITES_MAX} sites"));
-        }
-        let ranges = Vec::from_iter(self.shards_of(self.main_copy(parent)).map(|(_, shard)| shard.slots));
-        if self.namespaces.len() >= NAMESPACES_MAX || self.shards.len() + ranges.len() > CLUSTER_SHARDS_MAX {
-            return Err(Refusal::TooManyNamespaces);
-        }
-        let (id, shared) = (self.peek_number(), self.namespaces[&parent].clone());
-        let replicas = usize::from(shared.replication_factor);
-        self.namespaces.insert(id, NamespaceRecord { parent: Some(parent), sites: None, port: None, ..shared });
-        self.sites_mut(parent).members.insert(id, site);
-        let mut spread = Spread::new(self, id);
-        ranges.into_iter().try_for_each(|slots| self.form(ShardRecord::new(id, slots, spread.next(replicas)), None))
+/// The sites of an available namespace, by its ID or that of any site.
+pub(crate) fn sites_of(namespaces: &Namespaces, id: NamespaceId) -> Option<&Sites> {
+    let record = namespaces.get(&id)?;
+    match record.parent {
+        Some(parent) => namespaces.get(&parent)?.sites.as_ref(),
+        None => record.sites.as_ref(),
     }
+}
 
-    /// Adds a joining site if the cluster can hold it.
-    pub(crate) fn try_add_site(&mut self, parent: NamespaceId, name: &str) {
-        let mut trial = self.clone();
-        if trial.add_site(parent, name, SiteState::Joining).is_ok() {
-            *self = trial;
-        }
+/// The site with this ID.
+pub(crate) fn site_of(namespaces: &Namespaces, id: NamespaceId) -> Option<&Site> {
+    sites_of(namespaces, id)?.members.get(&id)
+}
+
+fn sites_mut(namespaces: &mut Namespaces, id: NamespaceId) -> &mut Sites {
+    let parent = namespaces.get(&id).and_then(|record| record.parent).unwrap_or(id);
+    namespaces.get_mut(&parent).and_then(|record| record.sites.as_mut()).expect("the caller has found the sites")
+}
+
+fn remove_site(namespaces: &mut Namespaces, shards: &mut Shards, parent: NamespaceId, name: &str, force: bool) -> Result<(), Refusal> {
+    let sites = sites_mut(namespaces, parent);
+    let Some(id) = sites.find(name) else {
+        return refuse(format!("the namespace has no site {name:?}; its sites are {}", sites.names().join(", ")));
+    };
+    if sites.serving().all(|(other, _)| other == id) {
+        return refuse(format!("{name:?} is the only site that serves the namespace"));
     }
-
-    pub(crate) fn change_sites(&mut self, change: &SiteChange) -> Result<(), Refusal> {
-        let site_of = |shard: u32| self.shards.get(&shard).map(|record| record.namespace);
-        match change {
-            SiteChange::Add { namespace, site } => {
-                self.add_site(self.available(namespace)?, site, SiteState::Joining)?
-            }
-            SiteChange::Remove { namespace, site, force } => {
-                self.remove_site(self.available(namespace)?, site, *force)?
-            }
-            SiteChange::Done(shard, state) => {
-                if let Some(id) = site_of(*shard).filter(|id| self.site(*id).is_some_and(|site| site.state == *state)) {
-                    self.sites_mut(id).members.entry(id).and_modify(|site| _ = site.done.insert(*shard));
-                }
-            }
-            SiteChange::RolledBack(shard, version) => {
-                if let Some(id) = site_of(*shard).filter(|id| self.sites(*id).is_some_and(|s| s.version == *version)) {
-                    self.replace_site(id);
-                }
-            }
+    match sites.members.get_mut(&id).filter(|_| !force) {
+        Some(site) if matches!(site.state, SiteState::Serving | SiteState::Leaving) => {
+            site.state = SiteState::Leaving
         }
-        Ok(())
+        _ => delete_site(namespaces, shards, id),
     }
+    Ok(())
+}
 
-    fn available(&self, name: &str) -> Result<NamespaceId, Refusal> {
-        self.check_not_restoring(name)?;
-        let (id, record) = self.namespace(name).ok_or_else(|| Refusal::NoNamespace(name.to_owned()))?;
-        if record.sites.is_some() {
-            Ok(id)
-        } else {
-            refuse(format!(
-                "namespace {name} has no sites; `polder namespace set {name} --site A --site B` converts it"
-            ))
-        }
+fn delete_site(namespaces: &mut Namespaces, shards: &mut Shards, id: NamespaceId) {
+    sites_mut(namespaces, id).members.remove(&id);
+    shards.retain(|_, shard| shard.namespace != id || shard.is_hidden());
+}
+
+/// Ends the joining or leaving of a site whose shards are all done.
+fn complete_state(namespaces: &mut Namespaces, shards: &mut Shards, id: NamespaceId) {
+    let own = shards.iter().filter(|(_, record)| record.namespace == id && !record.is_hidden());
+    let own = BTreeSet::from_iter(own.map(|(shard, _)| *shard));
+    let Some(site) = sites_mut(namespaces, id).members.get_mut(&id) else { return };
+    match site.state {
+        SiteState::Joining if site.done.is_superset(&own) => *site = Site::new(&site.name, SiteState::Serving),
+        SiteState::Leaving if site.done.is_superset(&own) => delete_site(namespaces, shards, id),
+        _ => {}
     }
+}
 
-    fn remove_site(&mut self, parent: NamespaceId, name: &str, force: bool) -> Result<(), Refusal> {
-        let sites = self.sites_mut(parent);
-        let Some(id) = sites.find(name) else {
-            return refuse(format!("the namespace has no site {name:?}; its sites are {}", sites.names().join(", ")));
-        };
-        if sites.serving().all(|(other, _)| other == id) {
-            return refuse(format!("{name:?} is the only site that serves the namespace"));
-        }
-        match sites.members.get_mut(&id).filter(|_| !force) {
-            Some(site) if matches!(site.state, SiteState::Serving | SiteState::Leaving) => {
-                site.state = SiteState::Leaving
-            }
-            _ => self.delete_site(id),
-        }
-        Ok(())
-    }
-
-    fn delete_site(&mut self, id: NamespaceId) {
-        self.sites_mut(id).members.remove(&id);
-        self.shards.retain(|_, shard| shard.namespace != id || shard.is_hidden());
-    }
-
-    /// Ends the joining or leaving of a site whose shards are all done.
-    fn complete_state(&mut self, id: NamespaceId) {
-        let own = self.shards.iter().filter(|(_, record)| record.namespace == id && !record.is_hidden());
-        let shards = BTreeSet::from_iter(own.map(|(shard, _)| *shard));
-        let Some(site) = self.sites_mut(id).members.get_mut(&id) else { return };
-        match site.state {
-            SiteState::Joining if site.done.is_superset(&shards) => *site = Site::new(&site.name, SiteState::Serving),
-            SiteState::Leaving if site.done.is_superset(&shards) => self.delete_site(id),
-            _ => {}
-        }
-    }
-
-    /// Separates a site that has lost committed state from those that know that state, and adds new sites in place of the
-    /// separated ones. The only serving site stays, and all others are replaced.
-    pub(crate) fn replace_site(&mut self, id: NamespaceId) {
-        let Some(sites) = self.sites(id).filter(|sites| sites.attached().any(|(member, _)| member == id)) else {
-            return;
-        };
-        let (parent, is_alone) = (self.parent_of(id), sites.serving().all(|(other, _)| other == id));
-        let replaced = sites.attached().filter(|(other, _)| (*other == id) != is_alone);
-        for (old, site) in Vec::from_iter(replaced.map(|(id, site)| (id, site.clone()))) {
-            if site.state == SiteState::Joining {
-                self.delete_site(old);
-            } else {
-                self.sites_mut(parent).members.insert(old, Site::new(&site.name, SiteState::Detached));
-            }
-            if site.state != SiteState::Leaving {
-                self.try_add_site(parent, &site.name);
-            }
-        }
-    }
-
-    /// Gives each site its parent's policy, and each list that differs from the one `before` a new version.
-    pub(super) fn settle_sites(&mut self, before: &ClusterMap) {
-        let changing = self.namespaces.keys().filter(|id| self.site(**id).is_some_and(|site| !site.done.is_empty()));
-        Vec::from_iter(changing.copied()).into_iter().for_each(|id| self.complete_state(id));
-        let parents =
-            self.namespaces.iter().filter_map(|(id, record)| Some((*id, record.sites.clone()?, record.clone())));
-        for (parent, sites, policy) in Vec::from_iter(parents) {
-            if before.sites(parent).is_none_or(|old| sites.differs_from(old)) {
-                self.sites_mut(parent).version = self.next_number();
-            }
-            for id in sites.members.keys() {
-                let Some(record) = self.namespaces.get_mut(id) else { continue };
-                (record.replication_factor, record.consistency) = (policy.replication_factor, policy.consistency);
-                record.regions.clone_from(&policy.regions);
-            }
-        }
-    }
-
-    pub(crate) fn check_sites(&self) {
-        for (id, record) in &self.namespaces {
-            assert!(record.parent.is_none() || self.site(*id).is_some(), "site {id} is not in its parent's list");
-            let Some(sites) = &record.sites else { continue };
-            assert!(sites.serving().next().is_some(), "no site serves namespace {id}");
-            for site in sites.members.keys() {
-                assert!(*site < sites.version, "site {site} is newer than its list");
-                assert!(
-                    self.parent_of(*site) == *id && self.shards_of(*site).next().is_some(),
-                    "site {site} has no shard"
-                );
-            }
+/// Asserts the invariants of the module.
+pub(crate) fn check_sites(namespaces: &Namespaces, shards: &Shards) {
+    for (id, record) in namespaces {
+        assert!(record.parent.is_none() || site_of(namespaces, *id).is_some(), "site {id} is not in its parent's list");
+        let Some(sites) = &record.sites else { continue };
+        assert!(sites.serving().next().is_some(), "no site serves namespace {id}");
+        for site in sites.members.keys() {
+            assert!(*site < sites.version, "site {site} is newer than its list");
+            assert!(
+                namespaces.get(site).and_then(|record| record.parent).unwrap_or(*site) == *id && serving(shards, *site).next().is_some(),
+                "site {site} has no shard"
+            );
         }
     }
 }

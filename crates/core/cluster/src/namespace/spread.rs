@@ -24,7 +24,7 @@ impl Spread {
         let candidate = |node: u64| {
             let held = || map.shards.values().filter(|shard| shard.replicas.contains(&node));
             let in_pool = || held().filter(|shard| map.pool(shard.namespace) == map.pool(namespace));
-            let (zone, alone) = map.zone(node);
+            let (zone, alone) = map.topology().zone(node);
             Candidate {
                 node,
                 zone: (zone.to_owned(), alone),
@@ -35,7 +35,7 @@ impl Spread {
                 leads: held().filter(|shard| shard.replicas.first() == Some(&node)).count(),
             }
         };
-        Spread(map.holders(namespace).map(candidate).collect())
+        Spread(map.topology().holders(namespace).map(candidate).collect())
     }
 
     /// The nodes of the next shard, its preferred leader first.

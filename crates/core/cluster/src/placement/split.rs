@@ -3,6 +3,7 @@
 //! Splitting converges. No split is undone while it is needed, and each leaves at most three quarters in either shard. A
 //! measurement holds only for the slots that it covered, so both halves are measured again before either is split.
 
+use crate::namespace::resize_step;
 use super::{Planner, Rules, Step};
 use crate::admin_command::AdminCommand;
 use crate::map::{ClusterMap, ShardRecord};
@@ -61,7 +62,7 @@ impl Load {
 /// The next step of each namespace whose number of shards an operator has changed.
 pub(super) fn resize(map: &ClusterMap) -> impl Iterator<Item = Step> {
     map.namespaces.iter().filter_map(|(id, namespace)| {
-        let (order, wanted) = (map.resize_step(*id)?, namespace.initial_shards);
+        let (order, wanted) = (resize_step(&map.namespaces, &map.shards, *id)?, namespace.initial_shards);
         Some(Step { order, reason: format!("namespace {} changes its number of shards to {wanted}", namespace.name) })
     })
 }

@@ -60,7 +60,7 @@ impl Planner<'_> {
 
     fn even_out(&self, namespace: NamespaceId, weight: Weight) -> Option<[Step; 2]> {
         let total = |node: u64| self.weighted_shards(namespace, weight, node).map(|(amount, ..)| amount).sum::<u64>();
-        let able = self.usable.iter().filter(|node| self.map.may_hold(**node, namespace));
+        let able = self.usable.iter().filter(|node| self.map.topology().may_hold(**node, namespace));
         let mut nodes: Vec<(u64, u64)> = able.map(|node| (total(*node), *node)).collect();
         nodes.sort_unstable();
         let (most, heavy) = nodes.pop()?;

@@ -4,8 +4,8 @@
 
 use crate::admin_command::Refusal;
 use crate::map::ClusterMap;
-use crate::namespace::{Deletions, Layout, NamespaceRecord};
-use crate::{AlertChange, AlertPolicy, Invitation, LegalHold, PausedSchedule, QuotaChange, Quotas};
+use crate::namespace::{Deletions, Layout, NamespaceRecord, Namespaces};
+use crate::{Admission, AlertChange, AlertPolicy, Backups, Invitation, LegalHold, PausedSchedule, PrivacyPolicy, Quotas};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use stdx::WallMs;
@@ -78,7 +78,7 @@ impl Inheritance {
             let id = trial.next_number();
             trial.namespaces.insert(id, NamespaceRecord::new(name, Layout::Colocated, 1));
         }
-        let refusals = trial.inherit(self, now);
+        let refusals = ClusterSettings::of(&mut trial).inherit(self, now);
         let mut notes: Vec<_> = refusals.iter().map(|refusal| format!("a setting is left out: {refusal}")).collect();
         if trial.paused_schedule != target.paused_schedule {
             notes.push("the backup schedule is paused; continue it with `polder backup resume --to NEW_URL`".into());
@@ -87,54 +87,69 @@ impl Inheritance {
     }
 }
 
-impl ClusterMap {
-    /// Whether a backup's state at `time` is in this cluster's past: the cluster wrote it, or was rebuilt from it or from a later one.
+/// The clusters whose history a cluster continues.
+#[derive(Clone, Copy, Debug)]
+pub struct Ancestry<'a> {
+    source: u64,
+    restored_from: &'a BTreeMap<u64, u64>,
+}
+
+impl Ancestry<'_> {
+    /// The ancestry of the cluster that has this map.
     #[must_use]
-    pub fn descends_from(&self, backup: &ClusterMap, time: WallMs) -> bool {
-        let source = backup.backups.source;
-        source == self.backups.source || self.restored_from.get(&source).is_some_and(|until| time.0 <= *until)
+    pub fn of(map: &ClusterMap) -> Ancestry<'_> {
+        Ancestry { source: map.backups.source, restored_from: &map.restored_from }
+    }
+
+    /// Whether the state at `time` of the cluster with this [`Backups::source`] is in this cluster's past: this cluster wrote it, or
+    /// was rebuilt from it or from a later state.
+    #[must_use]
+    pub fn includes(self, source: u64, time: WallMs) -> bool {
+        source == self.source || self.restored_from.get(&source).is_some_and(|until| time.0 <= *until)
+    }
+}
+
+/// The parts of a cluster map that an [`Inheritance`] changes, and the two that it depends on.
+pub(super) struct ClusterSettings<'a> {
+    namespaces: &'a Namespaces,
+    backups: &'a Backups,
+    quotas: &'a mut Quotas,
+    alerts: &'a mut AlertPolicy,
+    privacy: &'a mut PrivacyPolicy,
+    deletions: &'a mut Deletions,
+    admission: &'a mut Admission,
+    paused_schedule: &'a mut Option<PausedSchedule>,
+    restored_from: &'a mut BTreeMap<u64, u64>,
+}
+
+impl ClusterSettings<'_> {
+    pub(super) fn of(map: &mut ClusterMap) -> ClusterSettings<'_> {
+        let ClusterMap { namespaces, backups, quotas, alerts, privacy, deletions, admission, paused_schedule, restored_from, .. } = map;
+        ClusterSettings { namespaces, backups, quotas, alerts, privacy, deletions, admission, paused_schedule, restored_from }
     }
 
     /// Returns why settings were left out. None is a reason to give up the data.
-    pub(super) fn inherit(&mut self, from: &Inheritance, now: WallMs) -> Vec<Refusal> {
-        let mut refusals = self.inherit_quotas(&from.quotas);
+    pub(super) fn inherit(self, from: &Inheritance, now: WallMs) -> Vec<Refusal> {
+        let mut refusals = self.quotas.inherit(&from.quotas, self.namespaces);
         for (rule, overrides) in &from.alerts.rules {
             self.alerts.rules.entry(rule.clone()).or_insert(*overrides);
         }
         for (_, silence) in from.alerts.active_silences(now) {
-            refusals.extend(self.change_alerts(&AlertChange::Silence(silence.clone()), now).err());
+            refusals.extend(self.alerts.change(&AlertChange::Silence(silence.clone()), now).err());
         }
         for hold in &from.holds {
             refusals.extend(self.privacy.adopt_hold(hold, now).err());
         }
-        self.inherit_deletions(&from.deletions);
+        self.deletions.inherit(&from.deletions, self.namespaces);
         self.admission.by_token |= from.joins_by_token;
         self.admission.gateways = self.admission.gateways.take().or_else(|| from.gateway_token.clone());
-        self.paused_schedule = self.paused_schedule.take().or_else(|| from.schedule.clone());
-        self.settle_paused_schedule();
+        *self.paused_schedule = self.paused_schedule.take().or_else(|| from.schedule.clone());
+        self.backups.settle_pause(self.paused_schedule);
 
         let mut sources = Vec::from_iter(self.restored_from.iter().chain(&from.restored_from));
         sources.sort_by_key(|(_, time_ms)| **time_ms);
         let newest = &sources[sources.len().saturating_sub(SOURCES_MAX)..];
-        self.restored_from = newest.iter().map(|(source, time_ms)| (**source, **time_ms)).collect();
-        refusals
-    }
-
-    fn inherit_quotas(&mut self, from: &Quotas) -> Vec<Refusal> {
-        self.quotas.fair_shares_off |= from.fair_shares_off;
-        let own = Vec::from_iter(self.quotas.all().map(|(holder, _)| holder));
-        let mut refusals = Vec::new();
-        for (holder, quota) in from.all().filter(|(holder, _)| !own.contains(holder)) {
-            let limits = quota.iter().map(|(resource, limit)| (*resource, Some(*limit))).collect();
-            if let Err(refusal) = self.change_quotas(&QuotaChange::Set { holder: holder.clone(), limits }) {
-                // A refused change leaves its quota behind.
-                match &holder {
-                    crate::QuotaHolder::Namespace(name) => self.quotas.namespaces.remove(name),
-                    crate::QuotaHolder::User(name) => self.quotas.users.remove(name),
-                };
-                refusals.push(refusal);
-            }
-        }
+        *self.restored_from = newest.iter().map(|(source, time_ms)| (**source, **time_ms)).collect();
         refusals
     }
 }
@@ -154,7 +169,7 @@ mod tests {
         let inheritance = Inheritance::of(&backup, &["default", "cluster", "coordination"]);
         let notes = inheritance.notes(&own, WallMs(1));
         assert!(matches!(&notes[..], [note] if note.contains("110 %")), "{notes:?}");
-        own.inherit(&inheritance, WallMs(1));
+        ClusterSettings::of(&mut own).inherit(&inheritance, WallMs(1));
         assert_eq!(own.quotas.namespaces, BTreeMap::from([cache("default", 60), cache("coordination", 20)]));
     }
 
@@ -162,9 +177,9 @@ mod tests {
     fn a_cluster_descends_from_its_sources_up_to_the_restored_time() {
         let [mut first, mut second, mut third] = [(); 3].map(|()| map(&[""]));
         (first.backups.source, second.backups.source) = (1, 2);
-        second.inherit(&Inheritance::default().with_users(&first, WallMs(10)), WallMs(11));
-        third.inherit(&Inheritance::default().with_users(&second, WallMs(20)), WallMs(21));
-        assert_eq!([10, 11].map(|ms| third.descends_from(&first, WallMs(ms))), [true, false]);
-        assert!(first.descends_from(&first, WallMs(99)) && !first.descends_from(&second, WallMs(1)));
+        ClusterSettings::of(&mut second).inherit(&Inheritance::default().with_users(&first, WallMs(10)), WallMs(11));
+        ClusterSettings::of(&mut third).inherit(&Inheritance::default().with_users(&second, WallMs(20)), WallMs(21));
+        assert_eq!([10, 11].map(|ms| Ancestry::of(&third).includes(first.backups.source, WallMs(ms))), [true, false]);
+        assert!(Ancestry::of(&first).includes(first.backups.source, WallMs(99)) && !Ancestry::of(&first).includes(second.backups.source, WallMs(1)));
     }
 }

@@ -16,6 +16,7 @@ mod standby;
 mod tests;
 
 pub use message::{CheckpointStep, RestoreMessage, RestoreStep, UserImport};
+pub(crate) use standby::{check_standby, is_scratch};
 pub use standby::{Arrangement, Follower, RestorePurpose, Standby, StandbyChange};
 
 use crate::Feature;
@@ -28,13 +29,18 @@ use crate::namespace::{
 };
 use crate::scaling::Policy;
 use crate::{SLOT_COUNT, SlotRange};
+use inheritance::ClusterSettings;
 use privacy::Rules;
+use settings::fit_privacy;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use stdx::{ShardId, WallMs};
 
 /// The suffix of an etcd namespace whose keyspace has the name of another namespace.
 const ETCD_SUFFIX: &str = ".etcd";
+
+/// [`ClusterMap::restores`].
+pub(crate) type Restores = BTreeMap<u32, RestoreRecord>;
 
 /// A change of the map that concerns a restore.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -229,7 +235,7 @@ impl ClusterMap {
             let (namespace, settings) = self.add_hidden_shards(id, wanted, &mut notes)?;
             namespaces.insert(namespace, settings);
             if let Some(rules) = &wanted.privacy {
-                let policy = self.fit_privacy(namespace, rules, now, &mut notes)?;
+                let policy = fit_privacy(&self.privacy, self.cluster_version, namespace, &self.namespaces[&namespace].name, rules, now, &mut notes)?;
                 // A hidden namespace has its rules at once, so that a running backup seals what is loaded.
                 if self.namespaces[&namespace].hidden {
                     self.privacy = policy;
@@ -238,7 +244,13 @@ impl ClusterMap {
                 }
             }
         }
-        let policies = plan.policies.as_ref().map(|policies| self.fit_policies(policies, &mut notes));
+        let policies = plan.policies.as_ref().map(|policies| {
+            // Hidden namespaces count, because the policies apply once they are published.
+            let is_named = |name: &str| self.namespaces.values().any(|n| n.name == name && n.parent.is_none());
+            let exists = |name: &str| is_named(name) || self.keyspace(name).is_ok();
+            let own = Policies { audit: self.audit.clone(), scaling: self.scaling };
+            policies.fit(&own, self.topology().largest_factor(), exists, &mut notes)
+        });
         let purpose = RestorePurpose::Restore;
         let record =
             RestoreRecord { purpose, request_id, time_ms, timeout_ms, replace, namespaces, policies, notes, privacy };
@@ -261,15 +273,15 @@ impl ClusterMap {
             return Err(Refusal::TooManyNamespaces);
         }
         let id = self.restore_target(wanted)?;
-        let mut settings = self.fit_settings(id, wanted, notes);
+        let mut settings = wanted.fit_settings(id, self.topology(), |port| self.clone().try_port(id, port), notes);
         // The shards are placed by the final settings. A visible namespace keeps its own until then.
         let before = self.namespaces[&id].clone();
-        self.apply_placement(id, &settings);
-        self.fit_sites(id, wanted, &mut settings, notes)?;
-        self.begin_sites(id, &settings);
-        let replicas = usize::from(self.namespaces[&id].replication_factor).min(self.holders(id).count());
+        self.namespaces.entry(id).and_modify(|record| record.apply_placement(&settings));
+        wanted.fit_sites(id, self.topology(), self.cluster_version, &mut settings, notes)?;
+        self.namespaces.entry(id).and_modify(|record| record.begin_sites(id, &settings));
+        let replicas = usize::from(self.namespaces[&id].replication_factor).min(self.topology().holders(id).count());
         if replicas == 0 {
-            return Err(self.too_few_nodes(0, 1));
+            return Err(self.topology().too_few_nodes(0, 1));
         }
         let mut spread = Spread::new(self, id);
         let old = self.shards_of(id).next().map(|(_, shard)| (shard.keyspace.clone(), shard.retention));
@@ -343,11 +355,31 @@ impl ClusterMap {
             self.privacy.adopt(*namespace, rules, now).map_err(Refusal::PrivacyPolicy)?;
         }
         if let Some(policies) = &restore.policies {
-            self.apply_policies(policies);
+            self.scaling = self.scaling.or(policies.scaling);
+            (self.audit, _) = self.audit.merged(&policies.audit, |name| self.has_name(name));
         }
         if let Some(inheritance) = &publication.inheritance {
-            self.inherit(inheritance, now);
+            ClusterSettings::of(self).inherit(inheritance, now);
         }
         Ok(())
+    }
+
+    fn publish_namespace(&mut self, id: NamespaceId, settings: &NamespaceSettings) {
+        let Some(record) = self.namespaces.get_mut(&id) else { return };
+        record.apply_placement(settings);
+        record.hidden = false;
+        record.consistency = record.consistency.or(settings.consistency);
+        // The port may have been taken meanwhile, which is no reason to give up the data.
+        if let Some(port) = settings.port.filter(|_| record.port.is_none())
+            && self.try_port(id, port).is_err()
+        {
+            self.namespaces.entry(id).and_modify(|record| record.port = None);
+        }
+        self.namespaces.entry(id).and_modify(|record| record.begin_sites(id, settings));
+        settings.sites.iter().flatten().skip(1).for_each(|name| self.try_add_site(id, name));
+    }
+
+    fn try_port(&mut self, id: NamespaceId, port: u16) -> Result<(), Refusal> {
+        self.configure(id, &NamespaceSettings { port: Some(port), ..NamespaceSettings::default() })
     }
 }

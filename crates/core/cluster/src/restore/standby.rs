@@ -3,7 +3,8 @@
 //! A standby never times out, and its follower rearranges its shards as those of the source change. Each follower has a higher
 //! epoch than the one before, whose requests are then refused.
 
-use super::{RestorePlan, RestoreRecord};
+use super::{RestorePlan, RestoreRecord, Restores};
+use crate::backup::Backups;
 use crate::admin_command::Refusal;
 use crate::map::ClusterMap;
 use crate::namespace::NamespaceId;
@@ -121,21 +122,6 @@ impl ClusterMap {
         self.restores.iter().find_map(|(id, restore)| Some((*id, restore.standby()?)))
     }
 
-    /// Whether a namespace is a drill's copy.
-    #[must_use]
-    pub fn is_scratch(&self, namespace: NamespaceId) -> bool {
-        let mut drills = self.restores.values().filter(|restore| restore.purpose == RestorePurpose::Drill);
-        drills.any(|drill| drill.namespaces.contains_key(&namespace))
-    }
-
-    /// A standby's backups would restore nothing, and would hold data that the source's erasures do not reach.
-    pub(crate) fn check_standby(&self) -> Result<(), Refusal> {
-        if self.standby().is_some() && self.backups.running().next().is_some() {
-            return Err(refusal("a cluster cannot be a standby and take backups; promote it, or stop its backups"));
-        }
-        Ok(())
-    }
-
     pub(super) fn begin_drill(&mut self, plan: &RestorePlan, now: WallMs) -> Result<(), Refusal> {
         if let Some(taken) = plan.namespaces.iter().find(|wanted| self.namespace(&wanted.name).is_some()) {
             return Err(Refusal::NamespaceExists(taken.name.clone()));
@@ -207,6 +193,20 @@ impl ClusterMap {
         self.restores.insert(id, RestoreRecord { request_id: previous.request_id, replace: false, ..restore });
         Ok(())
     }
+}
+
+/// Whether a namespace is a drill's copy.
+pub(crate) fn is_scratch(restores: &Restores, namespace: NamespaceId) -> bool {
+    let mut drills = restores.values().filter(|restore| restore.purpose == RestorePurpose::Drill);
+    drills.any(|drill| drill.namespaces.contains_key(&namespace))
+}
+
+/// A standby's backups would restore nothing, and would hold data that the source's erasures do not reach.
+pub(crate) fn check_standby(restores: &Restores, backups: &Backups) -> Result<(), Refusal> {
+    if restores.values().any(|restore| restore.standby().is_some()) && backups.running().next().is_some() {
+        return Err(refusal("a cluster cannot be a standby and take backups; promote it, or stop its backups"));
+    }
+    Ok(())
 }
 
 impl Standby {

@@ -108,7 +108,7 @@ fn placement_converges_for_any_mix_of_roles_and_zones() {
         map.nodes.values_mut().for_each(|node| node.zone = ["", "a", "b", "c"][rng.below(4) as usize].into());
         settle(&mut map, &BTreeMap::new());
         for shard in map.shards.values() {
-            assert!(shard.replicas.iter().all(|node| map.may_hold(*node, shard.namespace)), "{roles:?}: {shard:?}");
+            assert!(shard.replicas.iter().all(|node| map.topology().may_hold(*node, shard.namespace)), "{roles:?}: {shard:?}");
         }
     }
 }
@@ -139,7 +139,7 @@ fn admin_commands_respect_roles() {
         |name: Option<&str>| map.after(&AdminCommand::Replicate { namespace: name.map(Into::into), replicas: 4 });
     assert_eq!(replicate(None), Err(Refusal::TooFewWithRole { left: 3, replicas: 4 }));
     assert!(replicate(Some("system")).is_ok());
-    assert_eq!(map.first_to_leave(), None, "the autoscaler removes only data nodes");
+    assert_eq!(map.topology().first_to_leave(), None, "the autoscaler removes only data nodes");
     assert!(map.after(&AdminCommand::Split { shard: 2, at: Some(100) }).is_ok(), "a gateway has no engine to wait for");
 }
 
@@ -151,7 +151,8 @@ fn a_number_does_not_pass_between_a_gateway_and_another_node() {
     assert_eq!(map.after(&admit(4, Storage)), Err(Refusal::OtherRole { node: 4, known: Gateway, wanted: Storage }));
     let derived = gateway_number("10.0.0.7:8379");
     assert!(GATEWAY_NUMBERS.contains(&derived) && derived != gateway_number("10.0.0.8:8379"));
-    assert_eq!(after(&map, admit(derived, Gateway)).next_node(NOW), 5);
+    let admitted = after(&map, admit(derived, Gateway));
+    assert_eq!(admitted.admission.next_node(&admitted.nodes, NOW), 5);
     assert!(map.gateways_at(9, &record(4, All)).eq([4]) && map.gateways_at(9, &record(3, All)).eq([0; 0]));
 }
 

@@ -17,7 +17,7 @@ impl Feature {
     pub const LargeResponses: Feature = Feature::LargeValues;
     /// Polder's own table files.
     pub const TableFiles: Feature = Feature::Encryption;
-    /// Typed calls between nodes.
+    /// Calls that gather answers from all nodes.
     pub const NodeCalls: Feature = Feature::Observability;
     /// The requests and audit records of features that keep their state in a coordination namespace.
     pub const Layers: Feature = Feature::Observability;
@@ -30,7 +30,7 @@ impl Feature {
     pub const Resizes: Feature = Feature::Version25;
     /// Available namespaces and their sites.
     pub const Sites: Feature = Feature::Version25;
-    /// The records of `state::Env::extended_formats`, such as lists with gaps and ordered large hashes.
+    /// The records of `state::Env::extended_formats`, such as lists of several runs and ordinals of hash fields.
     pub const ExtendedFormats: Feature = Feature::Version25;
     /// More than 16 databases.
     pub const ManyDatabases: Feature = Feature::Version25;
@@ -55,7 +55,7 @@ impl Feature {
     pub const RenewalByPeers: Feature = Feature::Version25;
     /// The alerts on credentials.
     pub const CredentialAlerts: Feature = Feature::Version25;
-    /// The alerts on a failing master key, slow clients, the connection limit and failed tasks.
+    /// The alerts on damaged tables, wrong clocks, slow clients, refused connections and failed tasks.
     pub const AccidentAlerts: Feature = Feature::Version25;
 
     // Version 25: tenants and privacy.
@@ -89,7 +89,7 @@ impl Feature {
     pub const RegionalCuts: Feature = Feature::Version25;
     /// A subject has a backup key for each namespace.
     pub const NamespaceSeals: Feature = Feature::Version25;
-    /// Options of destination URLs that release 0.1 does not know.
+    /// Schemes and options of destination URLs that release 0.1 does not know.
     pub const ExtendedDestinations: Feature = Feature::Version25;
     /// A restore brings the settings of the backup's cluster, and names the namespaces that it rolls back.
     pub const RestoredSettings: Feature = Feature::Version25;

@@ -162,8 +162,9 @@ fn spec_of(node: &Node, mut request: StartBackup) -> Result<BackupSpec, String> 
     if !request.destination.is_empty() {
         request.destination = place("the destination", &request.destination)?.to_string();
     }
-    let backups = node.shared.table().map.backups.clone();
-    let schedule = request.complete(&node.shared.table().map.as_if_resumed().backups);
+    let map = node.shared.table().map.clone();
+    let backups = &map.backups;
+    let schedule = request.complete(&backups.as_if_resumed(map.paused_schedule.as_ref()));
     let StartBackup { destination, namespaces, key, encrypt, compress, rate, schedule: _, subject_keys, region } =
         request;
     let destination = place("the destination", &destination)?;

@@ -33,7 +33,7 @@ pub async fn bundle(node: &Node) -> Result<CaBundle, Error> {
 pub async fn check_token(node: &Node, caller: &Caller, body: &[u8]) -> Result<(), Error> {
     let checked = async {
         let command = certify(&parse_body(body)?)?;
-        node.shared.table().map.permits(&command).map_err(|refusal| Error::from(&refusal))?;
+        node.shared.table().map.cluster_version.permits(&command).map_err(|refusal| Error::from(&refusal))?;
         let mut last = (None, None);
         // The token may have been made a moment ago on another node.
         let is_decided = || {

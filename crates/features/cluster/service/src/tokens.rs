@@ -38,7 +38,10 @@ pub async fn create(node: &Node, request: &CreateToken) -> Result<JoinToken, Tok
         let why = format!("node {id} exists, and is running: stop it to replace it; a new node needs another ID");
         return Err(local(ErrorCode::Conflict, &why));
     }
-    let first = request.node.unwrap_or_else(|| node.shared.table().map.next_node(clock::wall()));
+    let first = request.node.unwrap_or_else(|| {
+let table = node.shared.table();
+table.map.admission.next_node(&table.map.nodes, clock::wall())
+});
     let mut number = first;
     loop {
         let token = Token::new(number, &node.config.cluster, secret);

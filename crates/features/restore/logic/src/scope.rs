@@ -23,7 +23,7 @@ pub struct Scope {
 impl Scope {
     pub fn new(plan: &Plan, selections: &[Selection], target: &ClusterMap, options: &Options) -> Scope {
         let mut scope = Scope { users: options.users, notes: Vec::new(), rolled_back: Vec::new(), inheritance: None };
-        if target.descends_from(&plan.map, plan.time) {
+        if cluster::Ancestry::of(target).includes(plan.map.backups.source, plan.time) {
             scope.roll_back(&plan.map, selections, target, options);
         } else {
             scope.take_over(plan, selections, target, options);

@@ -37,7 +37,9 @@ pub fn schedule(map: &ClusterMap, args: &ScheduleArgs, is_resume: bool) -> Resul
             eprintln!("warning: the old cluster had --subject-keys; without them, erasures do not reach the backups");
         }
     }
-    request::schedule(&map.as_if_resumed(), args)
+    let mut resumed = map.clone();
+    resumed.backups = map.backups.as_if_resumed(resumed.paused_schedule.take().as_ref());
+    request::schedule(&resumed, args)
 }
 
 /// Adds to the output of `status` why no schedule runs: it is paused, or the cluster is a standby.

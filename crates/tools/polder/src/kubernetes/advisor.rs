@@ -135,7 +135,7 @@ mod tests {
         let fleet = Fleet {
             nodes: live.map(|id| (*id, Some(Load { cpu, ..Load::default() }))).collect(),
             dead: dead.iter().copied().collect(),
-            spare: map.first_to_leave(),
+            spare: map.topology().first_to_leave(),
             replicas: 3,
             ..Fleet::default()
         };

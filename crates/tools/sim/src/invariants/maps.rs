@@ -30,7 +30,7 @@ fn check_deletions(before: &ClusterMap, after: &ClusterMap) -> Result<(), Broken
         return Ok(());
     }
     let mut names = before.namespaces.values().filter(|record| !record.hidden).map(|record| &record.name);
-    match names.find(|name| after.namespace(name).is_none() && after.last_deletion(name).time_ms == 0) {
+    match names.find(|name| after.namespace(name).is_none() && after.deletions.last(name, &after.namespaces).time_ms == 0) {
         Some(name) => Err(format!("namespace {name} is gone, and the cluster map has no record of its deletion")),
         None => Ok(()),
     }
@@ -42,7 +42,7 @@ fn check_holds(map: &ClusterMap) -> Result<(), Broken> {
         if !hold.is_orphaned && map.namespace(name).is_none() {
             return Err(format!("namespace {name} is gone, and its legal hold {id} is not orphaned"));
         }
-        if hold.is_orphaned && map.last_deletion(name).time_ms == 0 {
+        if hold.is_orphaned && map.deletions.last(name, &map.namespaces).time_ms == 0 {
             return Err(format!("legal hold {id} is orphaned, and the cluster map has no deletion of {name:?}"));
         }
     }

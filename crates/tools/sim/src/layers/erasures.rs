@@ -227,7 +227,8 @@ impl Cluster for Process {
     }
 
     fn targets(&self) -> Vec<privacy::Target> {
-        self.0.surroundings().table.map.privacy_targets()
+        let map = self.0.surroundings().table.map.clone();
+        map.privacy.targets(&map.namespaces, &map.shards)
     }
 
     async fn drop_responses(&self, _: Option<&str>) -> Result<Coverage, String> {

@@ -108,7 +108,8 @@ impl Cluster for LiveCluster {
     }
 
     fn targets(&self) -> Vec<privacy::Target> {
-        self.0.shared.table().map.privacy_targets()
+        let map = self.0.shared.table().map.clone();
+        map.privacy.targets(&map.namespaces, &map.shards)
     }
 
     async fn drop_responses(&self, namespace: Option<&str>) -> Result<Coverage, String> {

@@ -63,7 +63,7 @@ fn choose_namespace(
 
 /// The shards of one namespace, or with `None` of all.
 fn targets_in(map: &ClusterMap, namespace: Option<&str>) -> Vec<Target> {
-    let mut targets = map.privacy_targets();
+    let mut targets = map.privacy.targets(&map.namespaces, &map.shards);
     targets.retain(|target| namespace.is_none_or(|name| name == target.namespace));
     // A joining site has nothing of its own.
     targets.retain(|target| site_state(map, target) != Some(cluster::SiteState::Joining));
