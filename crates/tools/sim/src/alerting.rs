@@ -49,7 +49,7 @@ pub struct Coverage {
 /// # Errors
 /// The guarantee that was violated.
 pub fn run(seed: u64) -> Result<Coverage, String> {
-    let mut world = World::new(seed);
+    let mut world = AlertCluster::new(seed);
     for phase in 0..PHASES {
         world.run_phase(phase).map_err(|why| format!("alerts: {why}"))?;
     }
@@ -101,7 +101,7 @@ struct Node {
     skew_ms: u64,
 }
 
-struct World {
+struct AlertCluster {
     rng: Rng,
     step: u64,
     nodes: Vec<Node>,
@@ -112,11 +112,11 @@ struct World {
     coverage: Coverage,
 }
 
-impl World {
-    fn new(seed: u64) -> World {
+impl AlertCluster {
+    fn new(seed: u64) -> AlertCluster {
         let mut rng = Rng::new(seed);
         let count = rng.range(2, 6);
-        let mut world = World {
+        let mut world = AlertCluster {
             nodes: (0..count).map(|_| Node { skew_ms: rng.below(300_000), ..Node::default() }).collect(),
             rng,
             step: 0,

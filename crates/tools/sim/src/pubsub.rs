@@ -69,7 +69,7 @@ impl Subscription {
     }
 }
 
-struct World {
+struct PubsubCluster {
     rng: Rng,
     step: u64,
     map: ClusterMap,
@@ -90,7 +90,7 @@ pub fn run(seed: u64) -> Result<Coverage, String> {
     let start = |id: &u64| (NodeId(*id), Process::start(NodeId(*id), &map, clock(NodeId(*id), 0)));
     let nodes = map.nodes.keys().map(start).collect();
     let (links, subscriptions, coverage) = Default::default();
-    let mut world = World { rng, step: 0, map, nodes, links, subscriptions, coverage };
+    let mut world = PubsubCluster { rng, step: 0, map, nodes, links, subscriptions, coverage };
     for step in 1..=STEPS {
         world.step = step;
         world.act();
@@ -106,7 +106,7 @@ fn clock(node: NodeId, step: u64) -> Mono {
     Mono((node.0 * 1_000 + step) * STEP_NS * (100 + 2 * node.0) / 100)
 }
 
-impl World {
+impl PubsubCluster {
     fn pick<T: Copy>(&mut self, items: &[T]) -> T {
         items[self.rng.below(items.len() as u64) as usize]
     }

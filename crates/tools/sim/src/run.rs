@@ -3,7 +3,7 @@
 use crate::fault::Counts;
 use crate::layers::{Cases, Layer, pauses};
 use crate::plan::Plan;
-use crate::world::{Group, Note, World};
+use crate::world::{Group, Note, World, diverged, unresolved, untimely};
 use std::any::Any;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -134,7 +134,7 @@ pub fn run(plan: &Plan) -> Outcome {
         simulated: world.elapsed(),
         settled: world.settled.saturating_sub(plan.faulty),
         counts: world.counts(),
-        cases: world.cases().into_iter().chain(world.transaction_cases()).chain(world.site_cases()).collect(),
+        cases: world.cases(),
         snapshots: world.transfers.0,
         rebuilt: world.transfers.1,
         given_up: world.given_up(),
@@ -174,24 +174,22 @@ fn phases(world: &mut World) -> Result<(), Failure> {
     world.stop_clients();
     let open = |w: &World| (w.busy() > 0).then(|| format!("{} requests are not answered", w.busy()));
     wait(world, CONCLUDE_MAX, open)?;
-    wait(world, UPKEEP_MAX, |w| w.undone().or_else(|| w.unwritten()))?;
+    wait(world, UPKEEP_MAX, |w| w.actors.undone())?;
     // Any replica may answer a final read of events, and a short history would leave the seed undecided.
-    wait(world, PLACE_MAX, |w| w.misplaced())?;
-    wait(world, CATCH_UP_MAX, |w| w.lagging())?;
+    wait(world, PLACE_MAX, |w| w.nodes.misplaced())?;
+    wait(world, CATCH_UP_MAX, |w| w.nodes.lagging())?;
     world.conclude();
     wait(world, CONCLUDE_MAX, open)?;
-    wait(world, PLACE_MAX, |w| w.misplaced())?;
-    wait(world, CATCH_UP_MAX, World::untimely)?;
-    wait(world, CATCH_UP_MAX, World::unresolved)?;
-    wait(world, CONVERGE_MAX, World::diverged)?;
+    wait(world, PLACE_MAX, |w| w.nodes.misplaced())?;
+    wait(world, CATCH_UP_MAX, |w| untimely(&w.nodes, &w.plan, w.now))?;
+    wait(world, CATCH_UP_MAX, |w| unresolved(&w.nodes, &w.plan))?;
+    wait(world, CONVERGE_MAX, |w| diverged(&w.nodes))?;
     world.check_sites();
-    world.conclude_backups();
-    wait(world, UPKEEP_MAX, |w| w.unarchived())?;
-    wait(world, CATCH_UP_MAX, |w| w.lagging().or_else(|| w.lagging_watchers()))?;
+    world.actors.archivist.iter_mut().for_each(|archivist| archivist.await_end(world.now));
+    wait(world, UPKEEP_MAX, |w| w.actors.archivist.as_ref()?.unarchived(&w.nodes.map().backups))?;
+    wait(world, CATCH_UP_MAX, |w| w.nodes.lagging().or_else(|| w.nodes.lagging_watchers()))?;
     world.checkpoint();
-    world.check_audit_log();
-    world.check_sizes();
-    world.check_subject_indexes();
+    world.check_stored_state();
     broken(world)
 }
 

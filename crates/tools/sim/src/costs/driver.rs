@@ -98,7 +98,8 @@ impl Driver {
     pub fn grow(&mut self, shards: u16) -> Result<(), String> {
         self.world.submit_at(NodeId(1), &AdminCommand::Resize { name: "default".into(), shards });
         let deadline = self.world.now + TIMEOUT;
-        while self.map().shards_of(DEFAULT_NAMESPACE).count() < shards.into() || self.world.misplaced().is_some() {
+        while self.map().shards_of(DEFAULT_NAMESPACE).count() < shards.into() || self.world.nodes.misplaced().is_some()
+        {
             if self.world.now > deadline {
                 return Err("the namespace `default` does not grow".into());
             }
@@ -109,7 +110,7 @@ impl Driver {
 
     /// The newest cluster map.
     pub fn map(&self) -> Arc<ClusterMap> {
-        self.world.map()
+        self.world.nodes.map()
     }
 
     /// Lets time pass. Returns what was counted since the previous call.
@@ -143,7 +144,7 @@ impl Driver {
     pub fn entry_nodes(&self) -> Result<(NodeId, NodeId, Option<NodeId>), String> {
         let map = self.map();
         let (shard, _) = map.shards_of(DEFAULT_NAMESPACE).next().ok_or("the namespace `default` has no shard")?;
-        let leader = self.world.leader_of(shard)?;
+        let leader = self.world.nodes.leader_of(shard)?;
         let others = || map.nodes.keys().map(|id| NodeId(*id)).filter(|id| *id != leader);
         let follower = others().find(|id| map.hosts(*id, shard)).ok_or("the namespace `default` has no follower")?;
         Ok((leader, follower, others().find(|id| !map.hosts(*id, shard))))
@@ -208,7 +209,7 @@ impl Driver {
     /// The cost of a load report from another node than the system shard's leader. No shard here is large or busy enough to
     /// report by itself, so the report is handed to the node's dispatcher.
     pub fn report_load(&mut self) -> Result<Cost, String> {
-        let (map, leader) = (self.map(), self.world.leader_of(ShardId::SYSTEM)?);
+        let (map, leader) = (self.map(), self.world.nodes.leader_of(ShardId::SYSTEM)?);
         let sender = map.nodes.keys().map(|id| NodeId(*id)).find(|id| *id != leader).ok_or("there is only one node")?;
         let shard = ShardId(map.shards.keys().copied().max().unwrap_or(0));
         self.world.call(sender, |node, now, out| {
@@ -220,8 +221,8 @@ impl Driver {
     /// Pauses placement, which changes one field of the map. Returns the counts, and the time until every node had the map.
     pub fn change_map(&mut self) -> Result<(Tally, Duration), String> {
         let (began, version) = (self.world.now, self.map().version);
-        self.world.submit_at(self.world.leader_of(ShardId::SYSTEM)?, &AdminCommand::Pause);
-        while self.world.oldest_map_version() <= version {
+        self.world.submit_at(self.world.nodes.leader_of(ShardId::SYSTEM)?, &AdminCommand::Pause);
+        while self.world.nodes.oldest_map_version() <= version {
             if self.world.now.since(began) > TIMEOUT {
                 return Err("a change of the cluster map did not reach every node".into());
             }

@@ -30,7 +30,9 @@ fn check_deletions(before: &ClusterMap, after: &ClusterMap) -> Result<(), Broken
         return Ok(());
     }
     let mut names = before.namespaces.values().filter(|record| !record.hidden).map(|record| &record.name);
-    match names.find(|name| after.namespace(name).is_none() && after.deletions.last(name, &after.namespaces).time_ms == 0) {
+    match names
+        .find(|name| after.namespace(name).is_none() && after.deletions.last(name, &after.namespaces).time_ms == 0)
+    {
         Some(name) => Err(format!("namespace {name} is gone, and the cluster map has no record of its deletion")),
         None => Ok(()),
     }

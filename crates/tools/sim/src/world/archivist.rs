@@ -1,14 +1,16 @@
 //! An archivist starts a backup schedule, and sometimes a single backup, on a store that is slow and fails. It restores to random times
 //! throughout, and at the end waits until the last write is restorable. `invariants::backups` judges each restore.
 
+use super::Event;
+use super::actions::{Actions, Scene};
+use super::actors::Timer;
 use super::slot::EPOCH_MS;
-use super::{Event, World};
 use crate::fault::Kind;
 use crate::invariants::StandbyModel;
 use crate::invariants::backups::History;
 use crate::random::choose;
 use backup::{Archive, Assignment, Failure, MemStore, Outcome, Ticket, Writer};
-use cluster::{AdminCommand, BackupChange, BackupKey, BackupSchedule, BackupSpec, Feature};
+use cluster::{AdminCommand, BackupChange, BackupKey, BackupSchedule, BackupSpec, Backups, Feature};
 use encryption::Salt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -133,22 +135,14 @@ impl Archivist {
         }
         Ok(true)
     }
-}
 
-/// What the world's clock shows when an exact wall clock shows `time`.
-fn true_time(time: WallMs) -> Mono {
-    Mono(time.0.saturating_sub(EPOCH_MS) * 1_000_000)
-}
-
-impl World {
     /// One step of the archivist.
-    pub(super) fn archive(&mut self) {
-        let (map, clock_error, now) = (self.map(), self.plan.clock_error(), self.now);
-        let running = self.unpaused();
-        let Some(archivist) = &mut self.archivist else { return };
-        let by = choose(&mut archivist.rng, &running);
-        if !self.healed && archivist.rng.one_in(OUTAGE_ONE_IN) {
-            archivist.outage_until = now + Duration::from_millis(archivist.rng.range(500, 6_000));
+    pub fn step(&mut self, scene: &Scene<'_>, out: &mut Actions) {
+        let (map, clock_error, now) = (scene.nodes.map(), scene.plan.clock_error(), scene.now);
+        let running = scene.nodes.unpaused();
+        let by = choose(&mut self.rng, &running);
+        if !scene.is_healed && self.rng.one_in(OUTAGE_ONE_IN) {
+            self.outage_until = now + Duration::from_millis(self.rng.range(500, 6_000));
         }
         let start = |schedule| {
             let (destination, namespaces) = ("memory".to_owned(), Default::default());
@@ -165,83 +159,83 @@ impl World {
         };
         let change = match map.backups.last_job {
             _ if map.backups.source == 0 => Some(BackupChange::Identify(SOURCE)),
-            0 => Some(start(Some(archivist.schedule))),
-            1 if archivist.takes_single && archivist.rng.one_in(RESTORE_ONE_IN) => Some(start(None)),
+            0 => Some(start(Some(self.schedule))),
+            1 if self.takes_single && self.rng.one_in(RESTORE_ONE_IN) => Some(start(None)),
             _ => None,
         };
         let histories = &map.backups.histories;
-        let checked = match archivist.end {
+        let checked = match self.end {
             _ if !histories.own.is_empty() || !histories.others.is_empty() => {
                 Err("a job has declared a fork, although the cluster has no copy".to_owned())
             }
-            Some((by, false)) => {
-                archivist.conclude(by, clock_error).inspect(|is_done| archivist.end = Some((by, *is_done)))
-            }
-            None if archivist.rng.one_in(RESTORE_ONE_IN) => archivist.restore(clock_error),
+            Some((by, false)) => self.conclude(by, clock_error).inspect(|is_done| self.end = Some((by, *is_done))),
+            None if self.rng.one_in(RESTORE_ONE_IN) => self.restore(clock_error),
             _ => Ok(false),
         };
         match checked {
-            Ok(has_restored) => self.counts.add(Kind::PointInTime, has_restored.into()),
-            Err(why) => self.break_rule(why),
+            Ok(has_restored) => out.count(Kind::PointInTime, has_restored.into()),
+            Err(why) => out.break_rule(why),
         }
-        if let Some((by, change)) = by.filter(|by| self.allows(*by, Feature::Backups)).zip(change) {
+        if let Some((by, change)) = by.filter(|by| scene.nodes.allows(*by, Feature::Backups)).zip(change) {
             // The store is in no region, so a job starts only while no namespace has a constraint.
             let bound = map.namespaces.values().find(|namespace| !namespace.regions.is_empty());
             let free = bound.map(|bound| AdminCommand::ConstrainRegions {
                 namespace: bound.name.clone(),
                 regions: Default::default(),
             });
-            self.suggest_at(by, &free.unwrap_or(AdminCommand::Backup { change }));
+            out.suggest(by, free.unwrap_or(AdminCommand::Backup { change }));
         }
-        self.after(INTERVAL, Event::Archive);
+        out.set_timer(INTERVAL, Timer::Archive);
     }
 
     /// Schedules a step. The store takes up to 40 ms.
-    pub(super) fn backup_later(&mut self, id: NodeId, incarnation: u64, step: BackupStep) {
-        let Some(archivist) = &mut self.archivist else { return };
+    pub fn schedule(&mut self, id: NodeId, incarnation: u64, step: BackupStep, out: &mut Actions) {
         let most_us = if matches!(step, BackupStep::Answered(..)) { 100 } else { 20_000 };
-        let delay = Duration::from_micros(1 + archivist.rng.below(most_us));
-        self.after(delay, Event::Backup(id, incarnation, step));
+        let delay = Duration::from_micros(1 + self.rng.below(most_us));
+        out.after(delay, Event::Backup(id, incarnation, step));
     }
 
-    pub(super) fn backup_step(&mut self, id: NodeId, incarnation: u64, step: BackupStep) {
+    /// Runs a scheduled step.
+    pub fn run(&mut self, id: NodeId, incarnation: u64, step: BackupStep, scene: &Scene<'_>, out: &mut Actions) {
         match step {
             BackupStep::Answered(number, reply) => {
-                self.with(id, Some(incarnation), |node, now, wall, out| {
+                out.call(id, Some(incarnation), move |node, now, wall, out| {
                     node.cut_answered(number, reply.as_ref(), now, wall, out)
                 });
             }
-            BackupStep::Finished(ticket, result) => self.with(id, Some(incarnation), |node, now, wall, out| {
+            BackupStep::Finished(ticket, result) => out.call(id, Some(incarnation), move |node, now, wall, out| {
                 node.with_agent(now, wall, out, |agent, cx| agent.finished(cx, ticket, *result));
             }),
             BackupStep::Run(assignment) => {
-                let process = self.nodes.get(&id).and_then(|slot| slot.incarnation(incarnation));
-                let Some((process, archivist)) = process.zip(self.archivist.as_mut()) else { return };
+                let Some(process) = scene.nodes.incarnation(id, incarnation) else { return };
                 let Assignment { ticket, task, .. } = *assignment;
-                let salt = Salt(u128::from(archivist.rng.next_u64()).to_le_bytes());
-                let mut fails =
-                    || !self.healed && (self.now < archivist.outage_until || archivist.rng.one_in(FAIL_ONE_IN));
+                let salt = Salt(u128::from(self.rng.next_u64()).to_le_bytes());
+                let mut fails = || !scene.is_healed && (scene.now < self.outage_until || self.rng.one_in(FAIL_ONE_IN));
                 let (fails_before, fails_after) = (fails(), fails());
                 let writer =
-                    Writer::new(archivist.archive(), (SOURCE, ticket.job), true, None).expect("the store is claimed");
+                    Writer::new(self.archive(), (SOURCE, ticket.job), true, None).expect("the store is claimed");
                 let done = (!fails_before).then(|| process.run_backup_task(&writer, task, salt));
                 let result =
                     done.filter(|_| !fails_after).unwrap_or(Err(Failure::Transient("the store is away".into())));
-                self.backup_later(id, incarnation, BackupStep::Finished(ticket, Box::new(result)));
+                self.schedule(id, incarnation, BackupStep::Finished(ticket, Box::new(result)), out);
             }
         }
     }
 
-    /// From now on the archivist waits for everything that is committed.
-    pub fn conclude_backups(&mut self) {
-        let now = self.now;
-        self.archivist.iter_mut().for_each(|archivist| archivist.end = Some((now, false)));
+    /// From `now` on the archivist waits for everything that is committed.
+    pub fn await_end(&mut self, now: Mono) {
+        self.end = Some((now, false));
     }
 
     /// The backup work that is still outstanding; `None` if there is none.
-    pub fn unarchived(&self) -> Option<String> {
-        let (_, is_done) = self.archivist.as_ref()?.end?;
-        let single = self.map().backups.find_running(false).map(|(job, _)| format!("backup {job} does not end"));
+    pub fn unarchived(&self, backups: &Backups) -> Option<String> {
+        let (_, is_done) = self.end?;
+        let single = backups.find_running(false).map(|(job, _)| format!("backup {job} does not end"));
         (!is_done).then(|| "the last writes do not become restorable".to_owned()).or(single)
     }
+}
+
+/// What the world's clock shows when an exact wall clock shows `time`.
+fn true_time(time: WallMs) -> Mono {
+    Mono(time.0.saturating_sub(EPOCH_MS) * 1_000_000)
 }

@@ -150,12 +150,12 @@ impl World {
     /// Clients begin no more operations.
     pub fn stop_clients(&mut self) {
         self.clients.stopping = true;
-        self.enter_layer_phase(Phase::Stopped);
+        self.actors.enter_layer_phase(Phase::Stopped);
     }
 
     /// Each group sends its concluding requests.
     pub fn conclude(&mut self) {
-        self.conclude_layer();
+        self.act(|actors, scene, out| actors.conclude_layer(scene, out));
         for group in 0..self.clients.groups.len() {
             let requests = self.clients.groups[group].workload.conclusion();
             self.clients.groups[group].concluding = requests.into_iter().flat_map(split).collect();
@@ -169,7 +169,7 @@ impl World {
     pub fn busy(&self) -> usize {
         let Clients { clients, groups, .. } = &self.clients;
         let open = clients.values().filter(|c| c.open.is_some()).count();
-        open + groups.iter().map(|g| g.concluding.len()).sum::<usize>() + self.layer_clients()
+        open + groups.iter().map(|g| g.concluding.len()).sum::<usize>() + self.actors.layer_clients(&self.nodes)
     }
 
     pub(super) fn client(&mut self, number: u64) {
@@ -237,7 +237,7 @@ impl World {
 
     /// The connection a request goes to; its port when it is a fresh one.
     fn connection(&mut self, number: u64, request: &Request) -> Option<(NodeId, u64, Option<Port>)> {
-        let living = self.living();
+        let living = self.nodes.living();
         let Clients { clients, connections, rng, next_connection, .. } = &mut self.clients;
         let client = clients.get_mut(&number)?;
         let namespace = request.namespace;

@@ -3,8 +3,11 @@
 //!
 //! `invariants::backups` judges each cut, and the workload `renames` judges the copy.
 
+use super::actions::{Actions, Scene};
+use super::actors::Timer;
+use super::archivist::Archivist;
+use super::machines::Machines;
 use super::restorer::message;
-use super::{Event, World};
 use crate::layers::transactions::COPY;
 use crate::node::Waiter;
 use crate::random::choose;
@@ -158,8 +161,41 @@ impl Round {
 }
 
 impl CutRestorer {
+    pub fn start(dice: u64, out: &mut Actions) -> CutRestorer {
+        out.set_timer(INTERVAL, Timer::RestoreCut);
+        let (rng, open, published) = (Rng::new(dice), BTreeMap::new(), Vec::new());
+        CutRestorer { rng, round: None, open, requests: 0, published, ended_at: None }
+    }
+
+    /// Whether every node knows of the client's last restore.
+    pub fn has_ended(&self, nodes: &Machines) -> bool {
+        self.ended_at.is_some_and(|version| nodes.processes().all(|process| process.table().map.version >= version))
+    }
+
+    /// One step of the client.
+    pub fn step(&mut self, archivist: &Archivist, scene: &Scene<'_>, out: &mut Actions) {
+        let (map, running) = (scene.nodes.map(), scene.nodes.unpaused());
+        if self.round.is_none() && map.restores.is_empty() {
+            if self.published.len() as u64 >= if scene.is_healed { 1 } else { RESTORES_MAX } {
+                self.ended_at = Some(map.version);
+                return;
+            }
+            // While the namespace may still grow, a cut of one shard is not worth restoring.
+            match archivist.recent_cut(if scene.is_healed { 1 } else { 2 }, scene.plan.clock_error()) {
+                Ok(cut) => self.round = cut.and_then(|cut| Round::read(&archivist.archive(), &cut, scene.now.0)),
+                Err(why) => return out.break_rule(why),
+            }
+        }
+        let (by, due) = (choose(&mut self.rng, &running), self.due_requests(&map, scene.now));
+        let pause = if self.round.is_some() { INTERVAL } else { RESEND };
+        for ((number, shard, work), by) in due.into_iter().zip(by.into_iter().cycle()) {
+            out.call(by, None, move |node, now, _, out| node.submit(shard, work, Waiter::Restorer(number), now, out));
+        }
+        out.set_timer(pause, Timer::RestoreCut);
+    }
+
     /// Ends a round that the map shows as published or aborted. Returns the requests that are due, with their numbers.
-    fn step(&mut self, map: &ClusterMap, now: Mono) -> Vec<(u64, ShardId, Work)> {
+    fn due_requests(&mut self, map: &ClusterMap, now: Mono) -> Vec<(u64, ShardId, Work)> {
         let has_ended = |round: &mut Round| round.hidden.as_ref().is_some_and(|(id, _)| map.has_restore_ended(*id));
         if let Some((_, shards)) = self.round.take_if(has_ended).and_then(|round| round.hidden) {
             self.published.extend(shards.keys().all(|id| map.shards.contains_key(&id.0)).then_some(shards.len()));
@@ -193,41 +229,5 @@ impl CutRestorer {
             None => _ = round.sealed.insert(shard.0),
         }
         Ok(())
-    }
-}
-
-impl World {
-    /// Starts the client unless it has started. Returns whether every node knows of its last restore.
-    pub(super) fn employ_cut_restorer(&mut self, dice: u64) -> bool {
-        if self.cut_restorer.is_none() {
-            let (rng, open, published) = (Rng::new(dice), BTreeMap::new(), Vec::new());
-            self.cut_restorer = Some(CutRestorer { rng, round: None, open, requests: 0, published, ended_at: None });
-            self.after(INTERVAL, Event::RestoreCut);
-        }
-        let ended_at = self.cut_restorer.as_ref().and_then(|restorer| restorer.ended_at);
-        ended_at.is_some_and(|version| self.processes().all(|process| process.table().map.version >= version))
-    }
-
-    /// One step of the client.
-    pub(super) fn restore_cut(&mut self) {
-        let (map, running) = (self.map(), self.unpaused());
-        let Some((restorer, archivist)) = self.cut_restorer.as_mut().zip(self.archivist.as_ref()) else { return };
-        if restorer.round.is_none() && map.restores.is_empty() {
-            if restorer.published.len() as u64 >= if self.healed { 1 } else { RESTORES_MAX } {
-                restorer.ended_at = Some(map.version);
-                return;
-            }
-            // While the namespace may still grow, a cut of one shard is not worth restoring.
-            match archivist.recent_cut(if self.healed { 1 } else { 2 }, self.plan.clock_error()) {
-                Ok(cut) => restorer.round = cut.and_then(|cut| Round::read(&archivist.archive(), &cut, self.now.0)),
-                Err(why) => return self.break_rule(why),
-            }
-        }
-        let (by, due) = (choose(&mut restorer.rng, &running), restorer.step(&map, self.now));
-        let pause = if restorer.round.is_some() { INTERVAL } else { RESEND };
-        for ((number, shard, work), by) in due.into_iter().zip(by.into_iter().cycle()) {
-            self.with(by, None, |node, now, _, out| node.submit(shard, work, Waiter::Restorer(number), now, out));
-        }
-        self.after(pause, Event::RestoreCut);
     }
 }

@@ -3,7 +3,9 @@
 //!
 //! Invariant: messages are only lost, delayed, repeated, or sent to a former leader, all of which the protocol allows.
 
-use super::{Event, World};
+use super::Event;
+use super::actions::{Action, Actions, Scene};
+use super::machines::Machines;
 use crate::layers::Cases;
 use crate::plan::{Focus, Plan};
 use crate::random::{choose, pick};
@@ -152,6 +154,88 @@ impl Disruptor {
         Disruptor { rng: Rng::new(plan.seed ^ STREAM), focus, reader: None, next: None, cases }
     }
 
+    /// Decides the fate of the messages that a node sends to a shard.
+    pub fn disrupt(
+        &mut self,
+        id: NodeId,
+        incarnation: u64,
+        to: ShardId,
+        encoded: TransactionMessages,
+        scene: &Scene<'_>,
+        out: &mut Actions,
+    ) {
+        let event = |step| Event::Disrupt(id, incarnation, Box::new(step));
+        let send = || event(DisruptorStep::Send(to, encoded.clone()));
+        if scene.is_healed {
+            return out.after(Duration::ZERO, send());
+        }
+        let envelope = Envelope::decode(encoded.0.clone()).expect("the disruptor knows the wire format");
+        // Participants must wait for the decision long enough to inquire.
+        if envelope.with(Body::Commit(())).any(|id| former_leader(scene.nodes, ShardId(envelope.from), id).is_some()) {
+            return;
+        }
+        if let Some(former) = envelope.with(Body::Inquire(true)).find_map(|id| former_leader(scene.nodes, to, id))
+            && former != id
+            && let Some(process) = scene.nodes.process(id)
+        {
+            out.push(Action::Send(id, former, process.forwarded_control(to, Control::Transactions(encoded.clone()))));
+            self.count(STALE_INQUIRIES);
+        }
+        match self.triggered(&envelope, scene.now) {
+            None => self.delays().for_each(|delay| out.after(delay, send())),
+            Some(Disruption::Delay) => out.after(BEFORE_RESEND, send()),
+            Some(Disruption::DropGrants) => {
+                out.after(GRANT_TIME, event(DisruptorStep::ResetLinks));
+                out.after(BEFORE_RESEND, send());
+            }
+            Some(Disruption::Transfer) => {
+                out.after(Duration::ZERO, event(DisruptorStep::Transfer(to)));
+                out.after(Duration::ZERO, send());
+            }
+            Some(Disruption::Crash) => out.after(Duration::ZERO, event(DisruptorStep::SendAndCrash(to, encoded))),
+            Some(Disruption::Depose) => {
+                out.note(format!("fault: the consensus sides of {id} are stuck"));
+                out.push(Action::StickConsensus(id, scene.now + DEPOSED_TIME));
+                // Followers then elect without waiting for their timeout.
+                out.after(GRANT_TIME, event(DisruptorStep::ResetLinks));
+                out.after(Duration::ZERO, send());
+            }
+        }
+    }
+
+    /// Runs a scheduled step.
+    pub fn run(&mut self, id: NodeId, incarnation: u64, step: DisruptorStep, scene: &Scene<'_>, out: &mut Actions) {
+        match step {
+            DisruptorStep::Send(to, encoded) => out.call(id, Some(incarnation), move |node, now, _, out| {
+                node.tell_leader(to, Control::Transactions(encoded), now, out);
+            }),
+            _ if scene.is_healed || scene.nodes.incarnation(id, incarnation).is_none() => {}
+            DisruptorStep::SendAndCrash(to, encoded) => {
+                self.run(id, incarnation, DisruptorStep::Send(to, encoded), scene, out);
+                out.then(move |actors, _, out| actors.disruptor.crash(id, out));
+            }
+            DisruptorStep::ResetLinks => {
+                out.note(format!("fault: the connections of {id} are reset"));
+                scene.nodes.living().into_iter().for_each(|peer| out.push(Action::Relink(id, peer)));
+                self.count(RESETS);
+            }
+            DisruptorStep::Transfer(shard) => {
+                let running = scene.nodes.unpaused();
+                let Some(to) = choose(&mut self.rng, &running) else { return };
+                out.note(format!("fault: {to} is to lead {shard}"));
+                for by in running {
+                    out.call(by, None, move |node, _, _, out| node.transfer_leadership(shard, to, out));
+                }
+            }
+        }
+    }
+
+    fn crash(&mut self, id: NodeId, out: &mut Actions) {
+        let down = CRASH_PAUSE.mul_f64(self.rng.range(5, 70) as f64 / 100.0);
+        out.push(Action::Kill(id, down));
+        self.count(CRASHES);
+    }
+
     fn draw_next(&mut self, from: Mono) {
         let (disruption, trigger) = pick(&mut self.rng, disruptions(self.focus));
         self.next = Some((disruption, trigger, from));
@@ -189,82 +273,11 @@ impl Disruptor {
     }
 }
 
-impl World {
-    /// Decides the fate of the messages that a node sends to a shard.
-    pub(super) fn disrupt(&mut self, id: NodeId, incarnation: u64, to: ShardId, encoded: TransactionMessages) {
-        let event = |step| Event::Disrupt(id, incarnation, Box::new(step));
-        let send = || event(DisruptorStep::Send(to, encoded.clone()));
-        if self.healed {
-            return self.after(Duration::ZERO, send());
-        }
-        let envelope = Envelope::decode(encoded.0.clone()).expect("the disruptor knows the wire format");
-        // Participants must wait for the decision long enough to inquire.
-        if envelope.with(Body::Commit(())).any(|id| self.former_leader(ShardId(envelope.from), id).is_some()) {
-            return;
-        }
-        if let Some(former) = envelope.with(Body::Inquire(true)).find_map(|id| self.former_leader(to, id))
-            && former != id
-            && let Some(process) = self.process(id)
-        {
-            self.send(id, former, process.forwarded_control(to, Control::Transactions(encoded.clone())));
-            self.disruptor.count(STALE_INQUIRIES);
-        }
-        match self.disruptor.triggered(&envelope, self.now) {
-            None => self.disruptor.delays().for_each(|delay| self.after(delay, send())),
-            Some(Disruption::Delay) => self.after(BEFORE_RESEND, send()),
-            Some(Disruption::DropGrants) => {
-                self.after(GRANT_TIME, event(DisruptorStep::ResetLinks));
-                self.after(BEFORE_RESEND, send());
-            }
-            Some(Disruption::Transfer) => {
-                self.after(Duration::ZERO, event(DisruptorStep::Transfer(to)));
-                self.after(Duration::ZERO, send());
-            }
-            Some(Disruption::Crash) => self.after(Duration::ZERO, event(DisruptorStep::SendAndCrash(to, encoded))),
-            Some(Disruption::Depose) => {
-                self.note(format!("fault: the consensus sides of {id} are stuck"));
-                self.nodes.entry(id).and_modify(|slot| slot.stuck.consensus = self.now + DEPOSED_TIME);
-                // Followers then elect without waiting for their timeout.
-                self.after(GRANT_TIME, event(DisruptorStep::ResetLinks));
-                self.after(Duration::ZERO, send());
-            }
-        }
-    }
-
-    /// A node that takes itself for a shard's leader, in a term before that of the shard's transaction.
-    fn former_leader(&self, shard: ShardId, transaction: TransactionId) -> Option<NodeId> {
-        self.nodes.iter().find_map(|(id, slot)| {
-            let table = slot.process.as_ref()?.table();
-            let handle = table.shards.get(&shard)?;
-            handle.leader().filter(|leader| leader == id && handle.term() < transaction.term)
-        })
-    }
-
-    pub(super) fn disruptor_step(&mut self, id: NodeId, incarnation: u64, step: DisruptorStep) {
-        match step {
-            DisruptorStep::Send(to, encoded) => self.with(id, Some(incarnation), |node, now, _, out| {
-                node.tell_leader(to, Control::Transactions(encoded), now, out);
-            }),
-            _ if self.healed || self.incarnation(id, incarnation).is_none() => {}
-            DisruptorStep::SendAndCrash(to, encoded) => {
-                self.disruptor_step(id, incarnation, DisruptorStep::Send(to, encoded));
-                let down = CRASH_PAUSE.mul_f64(self.disruptor.rng.range(5, 70) as f64 / 100.0);
-                self.kill(id, down);
-                self.disruptor.count(CRASHES);
-            }
-            DisruptorStep::ResetLinks => {
-                self.note(format!("fault: the connections of {id} are reset"));
-                self.living().into_iter().for_each(|peer| self.relink(id, peer));
-                self.disruptor.count(RESETS);
-            }
-            DisruptorStep::Transfer(shard) => {
-                let running = self.unpaused();
-                let Some(to) = choose(&mut self.disruptor.rng, &running) else { return };
-                self.note(format!("fault: {to} is to lead {shard}"));
-                for by in running {
-                    self.with(by, None, |node, _, _, out| node.transfer_leadership(shard, to, out));
-                }
-            }
-        }
-    }
+/// A node that takes itself for a shard's leader, in a term before that of the shard's transaction.
+fn former_leader(nodes: &Machines, shard: ShardId, transaction: TransactionId) -> Option<NodeId> {
+    nodes.iter().find_map(|(id, slot)| {
+        let table = slot.process.as_ref()?.table();
+        let handle = table.shards.get(&shard)?;
+        handle.leader().filter(|leader| leader == id && handle.term() < transaction.term)
+    })
 }

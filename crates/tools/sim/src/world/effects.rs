@@ -2,7 +2,7 @@
 
 use super::archivist::BackupStep;
 use super::slot::{Doom, Due};
-use super::{Event, World};
+use super::{Event, World, clocks};
 use crate::fault::Kind;
 use crate::invariants::{LeaseView, Seen};
 use crate::node::{NodeEffect, SimNode, Start, TICK};
@@ -155,7 +155,9 @@ impl World {
     fn effect(&mut self, id: NodeId, incarnation: u64, effect: NodeEffect) {
         match effect {
             NodeEffect::Send(to, message) => self.send(id, to, message),
-            NodeEffect::Transactions(to, encoded) => self.disrupt(id, incarnation, to, encoded),
+            NodeEffect::Transactions(to, encoded) => {
+                self.act(|actors, scene, out| actors.disruptor.disrupt(id, incarnation, to, encoded, scene, out))
+            }
             NodeEffect::Replies(connection, replies) => {
                 let mut all = self.held_replies.remove(&connection).unwrap_or_default();
                 all.extend(replies);
@@ -194,10 +196,12 @@ impl World {
                 let delay = after + Duration::from_micros(1 + self.steps.below(WAKE_US_MAX));
                 self.after(delay, Event::Wake(id, incarnation, wake));
             }
-            NodeEffect::BackupTask(assignment) => self.backup_later(id, incarnation, BackupStep::Run(assignment)),
-            NodeEffect::CutAnswered(number, reply) => {
-                self.backup_later(id, incarnation, BackupStep::Answered(number, reply))
+            NodeEffect::BackupTask(assignment) => {
+                self.act(|actors, _, out| actors.schedule_backup(id, incarnation, BackupStep::Run(assignment), out))
             }
+            NodeEffect::CutAnswered(number, reply) => self.act(|actors, _, out| {
+                actors.schedule_backup(id, incarnation, BackupStep::Answered(number, reply), out)
+            }),
             NodeEffect::BackupWarning(why) => self.note(format!("{id} warns of its backup: {why}")),
             NodeEffect::Seen(seen) => self.see(id, seen),
             NodeEffect::Broken(why) => self.break_rule(format!("on {id}, {why}")),
@@ -215,16 +219,26 @@ impl World {
                 self.note(format!("{id} has rebuilt {shard}"));
             }
             NodeEffect::Released(shard) => {
-                self.counts.add(Kind::Move, u64::from(!self.map().is_gone(shard)));
+                self.counts.add(Kind::Move, u64::from(!self.nodes.map().is_gone(shard)));
                 self.note(format!("{id} has given its replica of {shard} up"));
             }
             // Checksums detect every injected disk fault, so no data changes unnoticed.
             NodeEffect::Differ(shard, how) => self.break_rule(format!("{id} compared replicas of {shard}: {how}")),
-            NodeEffect::Audited(number, answer) => self.audit_answered(number, answer),
-            NodeEffect::LayerAnswered(number, answer) => self.layer_answered(id, incarnation, number, answer),
-            NodeEffect::OperatorAnswered(number, outcome) => self.application_answered(number, outcome),
-            NodeEffect::FillerAnswered(number, answer) => self.fill_answered(number, &answer),
-            NodeEffect::RestorerAnswered(number, answer) => self.restore_answered(number, answer),
+            NodeEffect::Audited(number, answer) => {
+                self.act(|actors, _, out| actors.audit_answered(number, answer, out))
+            }
+            NodeEffect::LayerAnswered(number, answer) => {
+                self.act(|actors, _, out| actors.layer_answered(id, incarnation, number, answer, out))
+            }
+            NodeEffect::OperatorAnswered(number, outcome) => {
+                self.act(|actors, _, out| actors.operators.answered(number, outcome, out))
+            }
+            NodeEffect::FillerAnswered(number, answer) => {
+                self.act(|actors, scene, out| actors.fill_answered(number, &answer, scene, out))
+            }
+            NodeEffect::RestorerAnswered(number, answer) => {
+                self.act(|actors, scene, out| actors.restore_answered(number, answer, scene, out))
+            }
             NodeEffect::Fetch => self.counts.hit(Kind::Fetch),
             NodeEffect::SnapshotInstalled(shard) => {
                 self.transfers.0 += 1;
@@ -238,7 +252,7 @@ impl World {
         if let Seen::Committed(_, entries) = &seen {
             entries.iter().for_each(|entry| self.mix(entry.digest()));
         }
-        match (&mut self.archivist, &seen) {
+        match (&mut self.actors.archivist, &seen) {
             (Some(archivist), Seen::Entries(shard, entries)) => archivist.history.committed(*shard, entries, self.now),
             (Some(archivist), Seen::Acknowledged(shard, index)) => {
                 archivist.history.acknowledged(*shard, *index, self.now)
@@ -264,7 +278,7 @@ impl World {
         let Some(incarnation) = self.nodes.get(&to).filter(|s| s.process.is_some()).map(|s| s.incarnation) else {
             return;
         };
-        if from != to && !self.speaks(from, to, &message) {
+        if from != to && !self.nodes.speaks(from, to, &message) {
             return;
         }
         if matches!(&*message, PeerMessage::Forward { request, .. } if request.is_resend()) {
@@ -337,7 +351,7 @@ impl World {
         if !self.may_start(id) {
             return;
         }
-        self.keep_time_decidable(1);
+        clocks::keep_time_decidable(&mut self.nodes, &self.plan, 1);
         let Some(slot) = self.nodes.get_mut(&id) else { return };
         slot.incarnation += 1;
         slot.due.iter_mut().for_each(|due| *due = Due::default());
@@ -372,16 +386,16 @@ impl World {
         self.note(format!("{id} starts"));
         self.mix(id.0 << 32 | incarnation);
         self.after(TICK, Event::Tick(id, incarnation, 0));
-        self.start_layer(id, incarnation);
-        for peer in self.living() {
+        self.act(|actors, scene, out| actors.start_layer(id, incarnation, scene, out));
+        for peer in self.nodes.living() {
             self.relink(id, peer);
         }
     }
 
     /// Reconnects two nodes, if the network allows it. Messages in flight are lost.
     pub(super) fn relink(&mut self, a: NodeId, b: NodeId) {
-        let alive = |id| self.process(id).is_some();
-        if a == b || !alive(a) || !alive(b) || !self.network.passes(a, b) || !self.know_each_other(a, b) {
+        let alive = |id| self.nodes.process(id).is_some();
+        if a == b || !alive(a) || !alive(b) || !self.network.passes(a, b) || !self.nodes.know_each_other(a, b) {
             return;
         }
         self.network.reset(a, b);
@@ -406,7 +420,7 @@ impl World {
         self.check_engine(id);
         self.note(format!("{id} is dead for {:.3} s", down.as_secs_f64()));
         self.mix(id.0 << 40);
-        for peer in self.living() {
+        for peer in self.nodes.living() {
             // The kernel closes a dead process's connections, which peers notice unless they are cut off.
             if self.network.passes(id, peer) {
                 self.after(Duration::from_micros(200), Event::Link(peer, id, false));

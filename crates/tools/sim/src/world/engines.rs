@@ -1,19 +1,14 @@
 //! The table engines of the nodes: their compaction, their invariants, and the power cuts that end a process within a write.
 
 use super::World;
-use crate::engine::TableDisk;
 use crate::invariants::Broken;
 use stdx::NodeId;
 
 impl World {
-    fn tables_of(&mut self, id: NodeId) -> Option<&mut TableDisk> {
-        self.nodes.get_mut(&id)?.disks.engine.tables_mut()
-    }
-
     /// A tick of a node's compaction thread.
     pub(super) fn compact(&mut self, id: NodeId, round: u64) {
         let is_healed = self.healed;
-        let Some(tables) = self.tables_of(id) else { return };
+        let Some(tables) = self.nodes.tables_of(id) else { return };
         tables.compact(round);
         if is_healed {
             tables.undo_unnoticed_rot();
@@ -24,7 +19,7 @@ impl World {
 
     /// Collects the counts and violations of a node's engine.
     pub(super) fn check_engine(&mut self, id: NodeId) {
-        let Some(tables) = self.tables_of(id) else { return };
+        let Some(tables) = self.nodes.tables_of(id) else { return };
         let (counts, checked) = (tables.take_counts(), tables.check());
         self.counts.merge(&counts);
         self.judge_engine(id, checked);
@@ -32,8 +27,8 @@ impl World {
 
     /// Compares every engine with its model.
     pub(super) fn compare_engines(&mut self) {
-        for id in self.ids() {
-            let checked = self.tables_of(id).map_or(Ok(()), |tables| tables.check_contents());
+        for id in self.nodes.ids() {
+            let checked = self.nodes.tables_of(id).map_or(Ok(()), |tables| tables.check_contents());
             self.judge_engine(id, checked);
         }
     }

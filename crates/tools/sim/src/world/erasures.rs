@@ -1,44 +1,32 @@
-//! Carries the requests of a purge to the nodes, and searches their disks for subjects that are certified as erased.
+//! Finds the nodes that a purge reaches, and searches their disks for subjects that are certified as erased.
 
-use super::World;
+use super::actions::Actions;
+use super::machines::Machines;
 use crate::layers::{Surroundings, subjects_in};
+use crate::network::Network;
 use crate::node::Disks;
-use command::Reply;
-use erasure::PurgeRequest;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 use stdx::NodeId;
 use storage::Disk;
 
-impl World {
-    /// What a running process knows of the cluster.
-    pub(super) fn surroundings(&self, id: NodeId) -> Option<Surroundings> {
-        Some(Surroundings { table: self.process(id)?.table(), reachable: self.reachable_from(id) })
-    }
+/// What a running process knows of the cluster.
+pub fn surroundings(nodes: &Machines, network: &Network, id: NodeId) -> Option<Surroundings> {
+    Some(Surroundings { table: nodes.process(id)?.table(), reachable: reachable_from(nodes, network, id) })
+}
 
-    fn reachable_from(&self, from: NodeId) -> Vec<NodeId> {
-        let is_reachable = |to: &NodeId| *to == from || (!self.nodes[to].paused && self.network.passes(from, *to));
-        self.living().into_iter().filter(is_reachable).collect()
-    }
+/// The running nodes that a node reaches, itself included.
+pub fn reachable_from(nodes: &Machines, network: &Network, from: NodeId) -> Vec<NodeId> {
+    let is_reachable = |to: &NodeId| *to == from || (!nodes[to].paused && network.passes(from, *to));
+    nodes.living().into_iter().filter(is_reachable).collect()
+}
 
-    /// The reports of the nodes that `from` reaches, in JSON.
-    pub(super) fn gather_purge(&mut self, from: NodeId, request: &PurgeRequest) -> Reply {
-        let mut reports = BTreeMap::new();
-        for id in self.reachable_from(from) {
-            self.with(id, None, |node, _, _, out| drop(reports.insert(id.0, node.purge(request, out))));
-        }
-        Reply::Bulk(serde_json::to_vec(&reports).expect("numbers and strings have a JSON form").into())
-    }
-
-    /// Breaks a rule if a node of the cluster, running or not, holds one of the subjects.
-    pub(super) fn search_disks(&mut self, erased: &[u64]) {
-        for id in self.map().stateful_nodes().map(NodeId) {
-            let found = self.nodes.get(&id).map(|slot| subjects_on(&slot.disks)).unwrap_or_default();
-            if let Some((subject, place)) = found.iter().find(|(subject, _)| erased.contains(subject)) {
-                self.break_rule(format!(
-                    "erasure: subject {subject} is certified as erased, and is in {place} of {id}"
-                ));
-            }
+/// Breaks a rule if a node of the cluster, running or not, holds one of the subjects.
+pub fn search_disks(nodes: &Machines, erased: &[u64], out: &mut Actions) {
+    for id in nodes.map().stateful_nodes().map(NodeId) {
+        let found = nodes.get(&id).map(|slot| subjects_on(&slot.disks)).unwrap_or_default();
+        if let Some((subject, place)) = found.iter().find(|(subject, _)| erased.contains(subject)) {
+            out.break_rule(format!("erasure: subject {subject} is certified as erased, and is in {place} of {id}"));
         }
     }
 }

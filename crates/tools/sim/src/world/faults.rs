@@ -1,14 +1,16 @@
 //! Injects and ends the faults of the plan.
 
-use super::slot::{Doom, Slot, Stuck};
-use super::{Event, World, describe, reshape};
-use crate::atlas::{NodeView, may_destroy};
+use super::double_damage::damage_two_replicas;
+use super::filler::Filler;
+use super::slot::{Doom, Stuck};
+use super::{Event, World, clocks, describe, reshape};
 use crate::fault::{Fault, Kind};
 use crate::layers::Phase;
+use crate::network::Network;
 use crate::node::Disks;
 use crate::plan::CLOCK_STEP_MS_MAX;
 use std::time::Duration;
-use stdx::{NodeId, Rng};
+use stdx::{Mono, NodeId, Rng};
 
 /// A slow link adds up to so much, in milliseconds.
 const SLOW_LINK_MS_MAX: u64 = 400;
@@ -53,7 +55,7 @@ impl World {
             | Kind::UncountedPause
             | Kind::StuckState
             | Kind::StuckConsensus => self.process_fault(number, fault),
-            Kind::ClockLeap | Kind::AllClocksLeap => self.leap(fault),
+            Kind::ClockLeap | Kind::AllClocksLeap => clocks::leap(&mut self.nodes, &self.plan, fault),
             Kind::Move
             | Kind::Split
             | Kind::Merge
@@ -61,18 +63,23 @@ impl World {
             | Kind::Namespace
             | Kind::Replicate
             | Kind::RegionConstraint => {
-                if let Some(command) = reshape::command(&self.map(), &self.plan, fault) {
+                if let Some(command) = reshape::command(&self.nodes.map(), &self.plan, fault) {
                     self.suggest_at(fault.node, &command);
                 }
                 // It counts when it is carried out.
                 false
             }
             Kind::FullCluster => {
-                self.employ_filler(fault.dice);
+                self.act(|actors, scene, out| actors.filler = Some(Filler::start(fault.dice, scene.plan, out)));
                 // It counts when writes have returned.
                 false
             }
-            Kind::DoubleDamage => self.damage_two_replicas(fault.dice),
+            Kind::DoubleDamage => {
+                let mut notes = Vec::new();
+                let is_done = damage_two_replicas(&mut self.nodes, &self.invariants, fault.dice, &mut notes);
+                notes.into_iter().for_each(|text| self.note(text));
+                is_done
+            }
             _ => self.disk_fault(number, fault),
         };
         if counted {
@@ -94,66 +101,38 @@ impl World {
                 self.network.slow(node, peer, by);
                 self.network.slow(peer, node, by);
             }
-            Kind::Reset if self.process(node).is_none() || self.process(peer).is_none() => return false,
+            Kind::Reset if self.nodes.process(node).is_none() || self.nodes.process(peer).is_none() => return false,
             Kind::Reset => self.relink(node, peer),
             Kind::Congestion => {
-                self.congest(node, Some(CONGESTION[dice as usize % CONGESTION.len()]));
+                congest(
+                    &mut self.network,
+                    &self.nodes.ids(),
+                    self.now,
+                    node,
+                    Some(CONGESTION[dice as usize % CONGESTION.len()]),
+                );
                 // In the second half the node is unreachable, but still receives the queued messages.
                 self.after(fault.lasts / 2, Event::Silence(number));
             }
             Kind::PartialPartition if self.nodes.len() < 3 => return false,
-            _ => self.cut(fault, true),
+            _ => cut(&mut self.network, &self.nodes.ids(), fault, true),
         }
         true
-    }
-
-    fn congest(&mut self, node: NodeId, growth: Option<f64>) {
-        for peer in self.ids().into_iter().filter(|peer| *peer != node) {
-            self.network.congest(peer, node, growth, self.now);
-        }
     }
 
     /// The second half of a congestion: all messages from the node are lost.
     pub(super) fn silence(&mut self, number: usize) {
         if !self.healed {
-            self.cut(self.plan.faults[number], true);
+            cut(&mut self.network, &self.nodes.ids(), self.plan.faults[number], true);
         }
     }
 
     /// Reconnects the connections that lost part of their stream, where the network allows it.
     fn relink_torn(&mut self) {
-        for a in self.ids() {
-            for b in self.ids().into_iter().filter(|b| a < *b) {
+        for a in self.nodes.ids() {
+            for b in self.nodes.ids().into_iter().filter(|b| a < *b) {
                 if self.network.is_torn(a, b) {
                     self.relink(a, b);
-                }
-            }
-        }
-    }
-
-    /// Makes or ends the cuts of a fault.
-    fn cut(&mut self, fault: Fault, cut: bool) {
-        let Fault { kind, node, peer, dice, .. } = fault;
-        match kind {
-            Kind::OneWayCut => self.network.cut(node, peer, cut),
-            Kind::Congestion => {
-                for peer in self.ids().into_iter().filter(|peer| *peer != node) {
-                    self.network.cut(node, peer, cut);
-                }
-            }
-            Kind::PartialPartition => {
-                self.network.cut(node, peer, cut);
-                self.network.cut(peer, node, cut);
-            }
-            _ => {
-                // The node is on one side, and `dice` chooses its companions. The peer is always on the other.
-                let side = |id: NodeId| id == node || (id != peer && dice >> (id.0 % 64) & 1 == 1);
-                for a in self.ids() {
-                    for b in self.ids() {
-                        if side(a) != side(b) {
-                            self.network.cut(a, b, cut);
-                        }
-                    }
                 }
             }
         }
@@ -162,7 +141,7 @@ impl World {
     fn process_fault(&mut self, number: usize, fault: Fault) -> bool {
         let Fault { kind, node, lasts, dice, .. } = fault;
         let down = lasts;
-        let allowed = kind != Kind::KillInRebuild || self.may_destroy(node, false);
+        let allowed = kind != Kind::KillInRebuild || self.nodes.may_destroy(node, false, &self.invariants);
         let nodes = self.nodes.len() as u64;
         let Some(slot) = self.nodes.get_mut(&node).filter(|s| s.process.is_some()) else { return false };
         match kind {
@@ -214,7 +193,7 @@ impl World {
     fn disk_fault(&mut self, number: usize, fault: Fault) -> bool {
         let Fault { kind, node, lasts, dice, .. } = fault;
         let now = self.now;
-        let allowed = !kind.destroys() || self.may_destroy(node, false);
+        let allowed = !kind.destroys() || self.nodes.may_destroy(node, false, &self.invariants);
         let Some(slot) = self.nodes.get_mut(&node).filter(|s| s.process.is_some()) else { return false };
         let mut rng = Rng::new(dice);
         match kind {
@@ -249,14 +228,14 @@ impl World {
         }
         let fault = self.plan.faults[number];
         match fault.kind {
-            Kind::Partition | Kind::OneWayCut => self.cut(fault, false),
+            Kind::Partition | Kind::OneWayCut => cut(&mut self.network, &self.nodes.ids(), fault, false),
             Kind::Congestion => {
-                self.congest(fault.node, None);
-                self.cut(fault, false);
+                congest(&mut self.network, &self.nodes.ids(), self.now, fault.node, None);
+                cut(&mut self.network, &self.nodes.ids(), fault, false);
             }
-            Kind::ClockLeap => self.end_leap(Some(fault.node)),
-            Kind::AllClocksLeap => self.end_leap(None),
-            Kind::PartialPartition if self.nodes.len() > 2 => self.cut(fault, false),
+            Kind::ClockLeap => clocks::end_leap(&mut self.nodes, Some(fault.node)),
+            Kind::AllClocksLeap => clocks::end_leap(&mut self.nodes, None),
+            Kind::PartialPartition if self.nodes.len() > 2 => cut(&mut self.network, &self.nodes.ids(), fault, false),
             Kind::SlowLink => {
                 self.network.slow(fault.node, fault.peer, Duration::ZERO);
                 self.network.slow(fault.peer, fault.node, Duration::ZERO);
@@ -282,7 +261,7 @@ impl World {
     /// Destroys data of a node that is down, if the atlas still allows it at the node's restart.
     pub(super) fn destroy_at_rest(&mut self, id: NodeId) {
         let Some((kind, dice)) = self.nodes.get_mut(&id).and_then(|s| s.destruction.take()) else { return };
-        if self.healed || !self.may_destroy(id, true) {
+        if self.healed || !self.nodes.may_destroy(id, true, &self.invariants) {
             return;
         }
         let Some(slot) = self.nodes.get_mut(&id) else { return };
@@ -303,20 +282,9 @@ impl World {
         }
     }
 
-    pub(super) fn may_destroy(&self, victim: NodeId, at_rest: bool) -> bool {
-        let view = |(id, slot): (&NodeId, &Slot)| {
-            let table = slot.process.as_ref().map(|p| p.table());
-            let applied =
-                move |shard| table.as_ref().and_then(|t| t.shards.get(&shard)).map_or(0, |handle| handle.applied());
-            NodeView { id: *id, well: slot.is_well(), applied: Box::new(applied) }
-        };
-        let nodes: Vec<NodeView> = self.nodes.iter().map(view).collect();
-        may_destroy(victim, at_rest, &self.map(), &nodes, &self.invariants)
-    }
-
     pub(super) fn resume(&mut self, id: NodeId) {
         let Some(slot) = self.nodes.get(&id).filter(|slot| slot.paused) else { return };
-        let is_deposed = slot.is_frozen() && self.processes().any(|other| slot.is_deposed_at(id, other));
+        let is_deposed = slot.is_frozen() && self.nodes.processes().any(|other| slot.is_deposed_at(id, other));
         if is_deposed {
             self.counts.hit(Kind::DeposedInPause);
         }
@@ -332,9 +300,9 @@ impl World {
         self.healed = true;
         self.note("the cluster is healed".into());
         self.network.heal();
-        self.end_leap(None);
+        clocks::end_leap(&mut self.nodes, None);
         self.relink_torn();
-        for id in self.ids() {
+        for id in self.nodes.ids() {
             self.resume(id);
             let Some(slot) = self.nodes.get_mut(&id) else { continue };
             slot.disks.heal();
@@ -346,6 +314,40 @@ impl World {
         }
         self.agenda.cancel(|event| matches!(event, Event::Roll(..)));
         self.clients.reset_answered();
-        self.enter_layer_phase(Phase::Healed);
+        self.actors.enter_layer_phase(Phase::Healed);
+    }
+}
+
+fn congest(network: &mut Network, ids: &[NodeId], now: Mono, node: NodeId, growth: Option<f64>) {
+    for peer in ids.iter().copied().filter(|peer| *peer != node) {
+        network.congest(peer, node, growth, now);
+    }
+}
+
+/// Makes or ends the cuts of a fault.
+fn cut(network: &mut Network, ids: &[NodeId], fault: Fault, cut: bool) {
+    let Fault { kind, node, peer, dice, .. } = fault;
+    match kind {
+        Kind::OneWayCut => network.cut(node, peer, cut),
+        Kind::Congestion => {
+            for peer in ids.iter().copied().filter(|peer| *peer != node) {
+                network.cut(node, peer, cut);
+            }
+        }
+        Kind::PartialPartition => {
+            network.cut(node, peer, cut);
+            network.cut(peer, node, cut);
+        }
+        _ => {
+            // The node is on one side, and `dice` chooses its companions. The peer is always on the other.
+            let side = |id: NodeId| id == node || (id != peer && dice >> (id.0 % 64) & 1 == 1);
+            for &a in ids {
+                for &b in ids {
+                    if side(a) != side(b) {
+                        network.cut(a, b, cut);
+                    }
+                }
+            }
+        }
     }
 }

@@ -1,6 +1,8 @@
 //! A gateway node: it joins, joins again whenever it was removed, and is finally killed for good. The cluster must then remove it by itself.
 
-use super::{Event, Slot, World};
+use super::actions::{Action, Actions, Scene};
+use super::operators::suggest;
+use super::{Event, Slot};
 use crate::fault::{Counts, Kind};
 use crate::node::record;
 use crate::upkeep::GATEWAY;
@@ -25,42 +27,41 @@ impl Phase {
     pub fn draw(rng: &mut Rng) -> Phase {
         Phase::Serving { checks: rng.range(8, 40) }
     }
-}
 
-impl World {
     /// Takes the gateway one step on. `None` once it is dead and removed.
-    pub(super) fn tend_gateway(&mut self, phase: Phase, rng: &mut Rng) -> Option<Phase> {
-        let map = self.map();
+    pub fn advance(self, rng: &mut Rng, scene: &Scene<'_>, out: &mut Actions) -> Option<Phase> {
+        let map = scene.nodes.map();
         let is_listed = map.is_gateway(GATEWAY.0);
-        let Phase::Serving { checks } = phase else {
-            self.counts.add(Kind::Gateway, u64::from(!is_listed));
+        let Phase::Serving { checks } = self else {
+            out.count(Kind::Gateway, u64::from(!is_listed));
             return is_listed.then_some(Phase::Dead);
         };
         if !map.cluster_version.allows(Feature::Roles) {
-            return Some(phase);
+            return Some(self);
         }
-        if !self.nodes.contains_key(&GATEWAY) {
-            let mut slot = Slot::draw(&self.plan.shape, ClusterVersion::LATEST, rng, &mut Counts::default());
+        if !scene.nodes.contains_key(&GATEWAY) {
+            let mut slot = Slot::draw(&scene.plan.shape, ClusterVersion::LATEST, rng, &mut Counts::default());
             slot.has_run = true;
-            self.nodes.insert(GATEWAY, slot);
-            self.after(Duration::ZERO, Event::Start(GATEWAY));
+            out.push(Action::SwitchOn(GATEWAY, Box::new(slot)));
         }
         if !is_listed {
-            self.suggest(&AdminCommand::Admit { node: GATEWAY.0, record: record(GATEWAY.0, self.plan.shape.zones) });
-            return Some(phase);
+            suggest(AdminCommand::Admit { node: GATEWAY.0, record: record(GATEWAY.0, scene.plan.shape.zones) }, out);
+            return Some(self);
         }
         if checks > 0 {
-            return Some(Phase::Serving { checks: checks - u64::from(self.living().contains(&GATEWAY)) });
+            return Some(Phase::Serving { checks: checks - u64::from(scene.nodes.living().contains(&GATEWAY)) });
         }
-        self.kill(GATEWAY, Duration::ZERO);
-        self.nodes.remove(&GATEWAY);
+        out.push(Action::Kill(GATEWAY, Duration::ZERO));
+        out.push(Action::Destroy(GATEWAY));
         // Peers behind a partition see no connection close, and no restart replaces their links.
-        for peer in self.living() {
-            if !self.network.passes(GATEWAY, peer) {
-                self.after(LINK_TIMEOUT, Event::Link(peer, GATEWAY, false));
+        out.then(|_, scene, out| {
+            for peer in scene.nodes.living() {
+                if !scene.network.passes(GATEWAY, peer) {
+                    out.after(LINK_TIMEOUT, Event::Link(peer, GATEWAY, false));
+                }
             }
-        }
-        self.note(format!("gateway {GATEWAY} is gone for good"));
+        });
+        out.note(format!("gateway {GATEWAY} is gone for good"));
         Some(Phase::Dead)
     }
 }

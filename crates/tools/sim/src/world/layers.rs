@@ -1,5 +1,8 @@
 //! Runs a layer's tasks in each process, and carries their requests to the process's gateway.
 
+use super::actions::{Action, Actions, Scene};
+use super::erasures::{reachable_from, search_disks, surroundings};
+use super::machines::Machines;
 use super::{Event, World};
 use crate::layers::{Answer, Cases, Clocks, Effect, Executor, Host, Layer, Phase, Scenario};
 use crate::node::Waiter;
@@ -44,9 +47,10 @@ pub struct Layers {
     layer: Layer,
     scenario: Box<dyn Scenario>,
     processes: BTreeMap<NodeId, Process>,
-    phase: Phase,
+    pub phase: Phase,
     rng: Rng,
-    cases: Cases,
+    /// How often each case of the scenario has occurred.
+    pub cases: Cases,
 }
 
 struct Process {
@@ -64,6 +68,105 @@ impl Layers {
         let scenario = layer.scenario(plan, &mut rng)?;
         let cases = scenario.cases().iter().map(|case| (*case, 0)).collect();
         Some(Layers { layer, scenario, processes: BTreeMap::new(), phase: Phase::Faulty, rng, cases })
+    }
+
+    /// Starts the layer in a new process. The tasks of the node's previous process are never polled again.
+    pub fn start(&mut self, id: NodeId, incarnation: u64, scene: &Scene<'_>, out: &mut Actions) {
+        let Some(clocks) = self.clocks(id, scene) else { return };
+        let (host, mut executor) = (Host::new(id, clocks, self.rng.fork()), Executor::default());
+        self.scenario.start(&host, &mut executor);
+        self.processes.insert(id, Process { incarnation, host, executor, lost_answers: BTreeSet::new() });
+        self.poll(id, incarnation, scene, out, |_, _| {});
+    }
+
+    /// The gateway has answered a request.
+    pub fn answered(&mut self, id: NodeId, incarnation: u64, number: u64, answer: Answer, out: &mut Actions) {
+        let is_lost = self.processes.get_mut(&id).is_some_and(|process| process.lost_answers.remove(&number));
+        let answer = if is_lost { Err(Fault::OutcomeUnknown) } else { answer };
+        let delay = self.delay();
+        out.push(Action::CountOperation(!matches!(answer, Err(Fault::OutcomeUnknown))));
+        out.after(delay, Event::Layer(id, incarnation, Box::new(LayerStep::Complete(number, answer))));
+    }
+
+    /// Ends a request or a timer of a process.
+    fn complete(
+        &mut self,
+        id: NodeId,
+        incarnation: u64,
+        number: u64,
+        answer: Answer,
+        scene: &Scene<'_>,
+        out: &mut Actions,
+    ) {
+        self.poll(id, incarnation, scene, out, |_, process| process.host.complete(number, answer));
+    }
+
+    /// Starts the layer's final checks on the first running node.
+    pub fn conclude(&mut self, scene: &Scene<'_>, out: &mut Actions) {
+        let Some(&id) = scene.nodes.living().first() else { return };
+        self.poll(id, scene.nodes[&id].incarnation, scene, out, |scenario, process| {
+            scenario.conclude(&process.host, &mut process.executor);
+        });
+    }
+
+    /// The layer's clients that have not finished.
+    pub fn clients(&self, nodes: &Machines) -> usize {
+        let running =
+            self.processes.iter().filter(|(id, process)| nodes.incarnation(**id, process.incarnation).is_some());
+        running.map(|(_, process)| process.executor.clients()).sum()
+    }
+
+    fn clocks(&self, id: NodeId, scene: &Scene<'_>) -> Option<Clocks> {
+        let (slot, phase) = (scene.nodes.get(&id)?, self.phase);
+        let is_unchecked = slot.process.as_ref().is_none_or(|node| node.clock().state == node::ClockState::Unchecked);
+        Some(Clocks {
+            virtual_time: scene.now,
+            mono: slot.mono(scene.now),
+            wall: slot.wall(scene.now),
+            is_unchecked,
+            phase,
+        })
+    }
+
+    /// Changes a running process, polls its tasks, and carries out what they ask for.
+    fn poll(
+        &mut self,
+        id: NodeId,
+        incarnation: u64,
+        scene: &Scene<'_>,
+        out: &mut Actions,
+        change: impl FnOnce(&dyn Scenario, &mut Process),
+    ) {
+        let clocks = self.clocks(id, scene).filter(|_| scene.nodes.incarnation(id, incarnation).is_some());
+        let surroundings = surroundings(scene.nodes, scene.network, id);
+        let Some(clocks) = clocks else { return };
+        let (Some(process), Some(surroundings)) = (self.processes.get_mut(&id), surroundings) else { return };
+        process.host.set_surroundings(surroundings);
+        process.host.set_clocks(clocks);
+        change(&*self.scenario, process);
+        process.executor.run();
+        for effect in process.host.take_effects() {
+            self.effect(id, incarnation, effect, scene.nodes, out);
+        }
+    }
+
+    fn effect(&mut self, id: NodeId, incarnation: u64, effect: Effect, nodes: &Machines, out: &mut Actions) {
+        let (name, mut steps) = (self.layer.name(), Vec::new());
+        match effect {
+            Effect::Request(number, work, level) => steps = self.send(id, number, work, level),
+            Effect::Control(number, to, control) => steps.push((self.delay(), LayerStep::Control(number, to, control))),
+            Effect::Purge(number, request) => steps.push((self.delay(), LayerStep::Purge(number, request))),
+            Effect::Search(subjects) => search_disks(nodes, &subjects, out),
+            Effect::Timer(number, time) => {
+                steps.push((time + time / DRIFT_DIVISOR + self.delay(), LayerStep::Complete(number, Ok(Reply::Null))));
+            }
+            Effect::Covered(case) => *self.cases.get_mut(case).expect("a scenario lists its cases") += 1,
+            Effect::Note(text) => out.note(format!("{id}: {text}")),
+            Effect::Violation(why) => out.break_rule(format!("{name}: {why}")),
+        }
+        for (delay, step) in steps {
+            out.after(delay, Event::Layer(id, incarnation, Box::new(step)));
+        }
     }
 
     fn happens(&mut self, one_in: u64) -> bool {
@@ -91,31 +194,6 @@ impl Layers {
 }
 
 impl World {
-    fn layer_clocks(&self, id: NodeId) -> Option<Clocks> {
-        let (slot, phase) = (self.nodes.get(&id)?, self.layers.as_ref()?.phase);
-        let is_unchecked = slot.process.as_ref().is_none_or(|node| node.clock().state == node::ClockState::Unchecked);
-        Some(Clocks {
-            virtual_time: self.now,
-            mono: slot.mono(self.now),
-            wall: slot.wall(self.now),
-            is_unchecked,
-            phase,
-        })
-    }
-
-    fn runs(&self, id: NodeId, incarnation: u64) -> bool {
-        self.incarnation(id, incarnation).is_some()
-    }
-
-    /// Starts the layer in a new process. The tasks of the node's previous process are never polled again.
-    pub(super) fn start_layer(&mut self, id: NodeId, incarnation: u64) {
-        let (Some(clocks), Some(layers)) = (self.layer_clocks(id), &mut self.layers) else { return };
-        let (host, mut executor) = (Host::new(id, clocks, layers.rng.fork()), Executor::default());
-        layers.scenario.start(&host, &mut executor);
-        layers.processes.insert(id, Process { incarnation, host, executor, lost_answers: BTreeSet::new() });
-        self.poll_layer(id, incarnation, |_, _| {});
-    }
-
     pub(super) fn layer_step(&mut self, id: NodeId, incarnation: u64, step: LayerStep) {
         match step {
             LayerStep::Send(number, work, level) => {
@@ -129,90 +207,33 @@ impl World {
                     node.submit_control(shard, *control, Waiter::Layer(number), now, out);
                 });
             }
-            LayerStep::Purge(number, request) if self.runs(id, incarnation) => {
+            LayerStep::Purge(number, request) if self.nodes.incarnation(id, incarnation).is_some() => {
                 let reports = self.gather_purge(id, &request);
-                self.layer_answered(id, incarnation, number, Ok(reports));
+                self.act(|actors, _, out| actors.layer_answered(id, incarnation, number, Ok(reports), out));
             }
             LayerStep::Purge(..) => {}
             LayerStep::Complete(number, answer) => {
                 self.mix(number << 8 | id.0);
                 self.mix_replies(answer.as_ref().map_or(&[], std::slice::from_ref));
-                self.poll_layer(id, incarnation, |_, process| process.host.complete(number, answer));
+                self.act(|actors, scene, out| {
+                    if let Some(layers) = &mut actors.layers {
+                        layers.complete(id, incarnation, number, answer, scene, out);
+
+                        /// The reports of the nodes that `from` reaches, in JSON.
+                        fn gather_purge(&mut self, from: NodeId, request: &PurgeRequest) -> Reply {
+                            let mut reports = BTreeMap::new();
+                            for id in reachable_from(&self.nodes, &self.network, from) {
+                                self.with(id, None, |node, _, _, out| {
+                                    drop(reports.insert(id.0, node.purge(request, out)))
+                                });
+                            }
+                            Reply::Bulk(
+                                serde_json::to_vec(&reports).expect("numbers and strings have a JSON form").into(),
+                            )
+                        }
+                    }
+                });
             }
         }
-    }
-
-    /// The gateway has answered a request.
-    pub(super) fn layer_answered(&mut self, id: NodeId, incarnation: u64, number: u64, answer: Answer) {
-        let Some(layers) = &mut self.layers else { return };
-        let is_lost = layers.processes.get_mut(&id).is_some_and(|process| process.lost_answers.remove(&number));
-        let answer = if is_lost { Err(Fault::OutcomeUnknown) } else { answer };
-        let delay = layers.delay();
-        self.count_operation(!matches!(answer, Err(Fault::OutcomeUnknown)));
-        self.after(delay, Event::Layer(id, incarnation, Box::new(LayerStep::Complete(number, answer))));
-    }
-
-    /// Changes a running process, polls its tasks, and carries out what they ask for.
-    fn poll_layer(&mut self, id: NodeId, incarnation: u64, change: impl FnOnce(&dyn Scenario, &mut Process)) {
-        let clocks = self.layer_clocks(id).filter(|_| self.runs(id, incarnation));
-        let surroundings = self.surroundings(id);
-        let (Some(clocks), Some(layers)) = (clocks, &mut self.layers) else { return };
-        let (Some(process), Some(surroundings)) = (layers.processes.get_mut(&id), surroundings) else { return };
-        process.host.set_surroundings(surroundings);
-        process.host.set_clocks(clocks);
-        change(&*layers.scenario, process);
-        process.executor.run();
-        for effect in process.host.take_effects() {
-            self.layer_effect(id, incarnation, effect);
-        }
-    }
-
-    fn layer_effect(&mut self, id: NodeId, incarnation: u64, effect: Effect) {
-        let Some(layers) = &mut self.layers else { return };
-        let (name, mut steps) = (layers.layer.name(), Vec::new());
-        match effect {
-            Effect::Request(number, work, level) => steps = layers.send(id, number, work, level),
-            Effect::Control(number, to, control) => {
-                steps.push((layers.delay(), LayerStep::Control(number, to, control)))
-            }
-            Effect::Purge(number, request) => steps.push((layers.delay(), LayerStep::Purge(number, request))),
-            Effect::Search(subjects) => self.search_disks(&subjects),
-            Effect::Timer(number, time) => {
-                steps
-                    .push((time + time / DRIFT_DIVISOR + layers.delay(), LayerStep::Complete(number, Ok(Reply::Null))));
-            }
-            Effect::Covered(case) => *layers.cases.get_mut(case).expect("a scenario lists its cases") += 1,
-            Effect::Note(text) => self.note(format!("{id}: {text}")),
-            Effect::Violation(why) => self.break_rule(format!("{name}: {why}")),
-        }
-        for (delay, step) in steps {
-            self.after(delay, Event::Layer(id, incarnation, Box::new(step)));
-        }
-    }
-
-    pub(super) fn enter_layer_phase(&mut self, phase: Phase) {
-        self.layers.iter_mut().for_each(|layers| layers.phase = phase);
-    }
-
-    /// Starts the layer's final checks on the first running node.
-    pub(super) fn conclude_layer(&mut self) {
-        let Some(&id) = self.living().first() else { return };
-        self.poll_layer(id, self.nodes[&id].incarnation, |scenario, process| {
-            scenario.conclude(&process.host, &mut process.executor);
-        });
-    }
-
-    /// The layer's clients that have not finished.
-    pub(super) fn layer_clients(&self) -> usize {
-        let processes = self.layers.iter().flat_map(|layers| &layers.processes);
-        processes
-            .filter(|(id, process)| self.runs(**id, process.incarnation))
-            .map(|(_, process)| process.executor.clients())
-            .sum()
-    }
-
-    /// How often each case of the layer's scenario has occurred.
-    pub fn cases(&self) -> Cases {
-        self.layers.as_ref().map(|layers| layers.cases.clone()).unwrap_or_default()
     }
 }

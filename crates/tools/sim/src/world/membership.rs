@@ -1,11 +1,13 @@
 //! Cluster membership: a node's first cluster map, its peers, and its removal. The exchanges of the server's handshakes
 //! (crates/host/src/bootstrap, peer/admit.rs, process/version.rs) take no time here.
 
+use super::machines::Machines;
 use super::{Event, World, reshape};
 use crate::fault::Kind;
+use crate::network::Network;
 use crate::node::{Disks, Identity, SimNode, record};
 use crate::upkeep::GATEWAY;
-use cluster::{AdminCommand, Applicant, ClusterMap, ClusterVersion, PeerMessage};
+use cluster::{AdminCommand, Applicant, ClusterMap, ClusterVersion};
 use std::sync::Arc;
 use std::time::Duration;
 use stdx::NodeId;
@@ -31,7 +33,7 @@ impl World {
             Some(identity) => identity,
             None if !slot.has_run => Identity::of_initial_member(self.bootstrap_map.clone(), program),
             None => {
-                let Some(map) = self.given(id) else {
+                let Some(map) = given(&self.nodes, &self.network, self.plan.shape.zones, id) else {
                     self.after(ASK_PAUSE, Event::Start(id));
                     return false;
                 };
@@ -44,7 +46,7 @@ impl World {
                 "{id} does not start with a program for cluster version {program}: there is {}",
                 identity.cluster_version
             ));
-            self.run_program(id, ClusterVersion::LATEST);
+            self.nodes.run_program(id, ClusterVersion::LATEST);
             self.after(REPLACE, Event::Start(id));
             return false;
         }
@@ -57,32 +59,6 @@ impl World {
         true
     }
 
-    /// Changes a node's release from its next start on.
-    pub(super) fn run_program(&mut self, id: NodeId, program: ClusterVersion) {
-        if let Some(slot) = self.nodes.get_mut(&id) {
-            slot.program = program;
-        }
-    }
-
-    /// The newest cluster map among the peers that accept a node with an empty data directory as a member. `None` until
-    /// it is admitted.
-    fn given(&self, id: NodeId) -> Option<Arc<ClusterMap>> {
-        let applicant =
-            Applicant { node: id.0, record: record(id.0, self.plan.shape.zones), directory: 0, token: None };
-        let answer = |peer: &SimNode| {
-            let map = peer.table().map.clone();
-            let command = applicant.clone().order(map.nodes.get(&id.0), peer.hears(id));
-            matches!(command, Ok(None)).then_some(map)
-        };
-        self.reached(id).filter_map(answer).max_by_key(|map| map.version)
-    }
-
-    /// The other processes that a node reaches.
-    fn reached(&self, id: NodeId) -> impl Iterator<Item = &SimNode> {
-        let others = self.nodes.iter().filter(move |(other, _)| **other != id && self.network.passes(id, **other));
-        others.filter_map(|(_, slot)| slot.process.as_ref())
-    }
-
     /// Checks the cluster map of a process that has started.
     pub(super) fn takes_part(&mut self, id: NodeId) {
         let Some(slot) = self.nodes.get(&id) else { return };
@@ -93,9 +69,9 @@ impl World {
 
     /// A process has adopted a newer cluster map.
     pub(super) fn adopted(&mut self, id: NodeId, before: &ClusterMap, after: &ClusterMap) {
-        let latest = self.map();
-        reshape::count_changes(&self.latest, &latest, &mut self.counts);
-        self.latest = latest;
+        let latest = self.nodes.map();
+        reshape::count_changes(&self.nodes.latest, &latest, &mut self.counts);
+        self.nodes.latest = latest;
         let Some(slot) = self.nodes.get_mut(&id) else { return };
         if let Some(identity) = &mut slot.disks.identity {
             identity.cluster_version = identity.cluster_version.max(after.cluster_version);
@@ -112,39 +88,25 @@ impl World {
 
     /// A node connects to a new member as soon as it can. A member that starts later connects by itself.
     pub(super) fn meet(&mut self, id: NodeId, peer: NodeId) {
-        if self.process(peer).is_none() || !self.process(id).is_some_and(|process| process.knows(peer)) {
+        if self.nodes.process(peer).is_none() || !self.nodes.process(id).is_some_and(|process| process.knows(peer)) {
             return;
         }
-        if self.know_each_other(id, peer) && self.network.passes(id, peer) {
+        if self.nodes.know_each_other(id, peer) && self.network.passes(id, peer) {
             self.relink(id, peer);
         } else {
             self.after(DIAL_PAUSE, Event::Meet(id, peer));
         }
     }
 
-    /// Whether each of two processes has the other in its cluster map.
-    pub(super) fn know_each_other(&self, a: NodeId, b: NodeId) -> bool {
-        let knows = |a, b| self.process(a).is_some_and(|p| p.knows(b));
-        knows(a, b) && knows(b, a)
-    }
-
-    /// Whether a message is sent and accepted. A removed node is sent the map that removes it, and its messages are
-    /// accepted until its link ends.
-    pub(super) fn speaks(&self, from: NodeId, to: NodeId, message: &PeerMessage) -> bool {
-        let (Some(sender), Some(receiver)) = (self.process(from), self.process(to)) else { return false };
-        let leaves = sender.knows(to) || matches!(message, PeerMessage::Map { .. });
-        leaves && (receiver.knows(from) || receiver.is_linked(from))
-    }
-
     /// The periodic work of a process: it reconnects to peers without a link, learns from them of its own removal, and
     /// acknowledges a cluster version once that is recorded in its data directory.
     pub(super) fn attend(&mut self, id: NodeId) {
-        let Some(map) = self.process(id).map(|process| process.table().map.clone()) else { return };
-        let linked = |peer| self.process(id).is_some_and(|p| p.is_linked(peer));
+        let Some(map) = self.nodes.process(id).map(|process| process.table().map.clone()) else { return };
+        let linked = |peer| self.nodes.process(id).is_some_and(|p| p.is_linked(peer));
         let missed: Vec<NodeId> = map.nodes.keys().map(|peer| NodeId(*peer)).filter(|peer| !linked(*peer)).collect();
         missed.into_iter().for_each(|peer| self.relink(id, peer));
         let has_removed = |theirs: Arc<ClusterMap>| theirs.version > map.version && !theirs.nodes.contains_key(&id.0);
-        if self.reached(id).any(|peer| has_removed(peer.table().map.clone())) {
+        if self.nodes.reached(id, &self.network).any(|peer| has_removed(peer.table().map.clone())) {
             return self.part(id);
         }
         let Some(slot) = self.nodes.get_mut(&id) else { return };
@@ -173,4 +135,16 @@ impl World {
             self.note(format!("{id} is forgotten"));
         }
     }
+}
+
+/// The newest cluster map among the peers that accept a node with an empty data directory as a member. `None` until
+/// it is admitted.
+fn given(nodes: &Machines, network: &Network, zones: u64, id: NodeId) -> Option<Arc<ClusterMap>> {
+    let applicant = Applicant { node: id.0, record: record(id.0, zones), directory: 0, token: None };
+    let answer = |peer: &SimNode| {
+        let map = peer.table().map.clone();
+        let command = applicant.clone().order(map.nodes.get(&id.0), peer.hears(id));
+        matches!(command, Ok(None)).then_some(map)
+    };
+    nodes.reached(id, network).filter_map(answer).max_by_key(|map| map.version)
 }

@@ -1,5 +1,6 @@
 //! A world without faults or workloads, whose frames and steps are counted (`crate::costs`).
 
+use super::machines::Machines;
 use super::{Event, World};
 use crate::costs::meter::{Meter, Tally, is_raft_heartbeat};
 use crate::network::DELAY_MEAN;
@@ -11,7 +12,7 @@ use command::Reply;
 use gateway::Port;
 use std::sync::Arc;
 use std::time::Duration;
-use stdx::{Mono, NodeId, ShardId};
+use stdx::{Mono, NodeId};
 
 /// A request takes this long to its node, as its reply does back.
 const CLIENT_DELAY: Duration = Duration::from_micros(100);
@@ -31,9 +32,9 @@ impl World {
             record.engine = Start::create_engine(&mut slot.disks, &mut world.disks)?;
         }
         world.bootstrap_map = Arc::new(map);
-        world.latest = world.bootstrap_map.clone();
+        world.nodes.latest = world.bootstrap_map.clone();
         world.meter = Some(meter);
-        let ids = world.ids();
+        let ids = world.nodes.ids();
         for (from, to) in ids.iter().flat_map(|from| ids.iter().map(move |to| (*from, *to))).filter(|(a, b)| a != b) {
             world.network.slow(from, to, (round_trip / 2).saturating_sub(DELAY_MEAN));
         }
@@ -56,7 +57,7 @@ impl World {
             if let Event::Replies(connection, replies) = event {
                 return Ok(Some((connection, replies)));
             }
-            self.set_periodic(self.is_periodic(&event));
+            self.set_periodic(is_periodic(&self.nodes, &event));
             self.happen(event);
             if let Some(why) = &self.broken {
                 return Err(why.clone());
@@ -64,21 +65,6 @@ impl World {
         }
         self.now = end;
         Ok(None)
-    }
-
-    /// Whether an event would happen without any operation.
-    fn is_periodic(&self, event: &Event) -> bool {
-        let process = |id: &NodeId| self.process(*id);
-        match event {
-            Event::Tick(..) => true,
-            Event::Deliver { message, .. } => match &**message {
-                PeerMessage::Raft { message, .. } => is_raft_heartbeat(message),
-                other => matches!(other, PeerMessage::Liveness { .. } | PeerMessage::Hibernate { .. }),
-            },
-            Event::StepConsensus(id, _, worker) => process(id).is_some_and(|p| p.is_consensus_step_periodic(*worker)),
-            Event::StepState(id, _, worker) => process(id).is_some_and(|p| p.is_state_step_periodic(*worker)),
-            _ => false,
-        }
     }
 
     fn set_periodic(&mut self, is_periodic: bool) {
@@ -116,18 +102,19 @@ impl World {
     pub fn send_command(&mut self, node: NodeId, connection: u64, command: Vec<Bytes>) {
         self.after(CLIENT_DELAY, Event::Commands { node, connection, port: None, commands: vec![command] });
     }
+}
 
-    /// The node that leads a shard by its own account.
-    ///
-    /// # Errors
-    /// When none does.
-    pub fn leader_of(&self, shard: ShardId) -> Result<NodeId, String> {
-        let leader = |process: &SimNode| process.table().shards.get(&shard)?.leader().filter(|id| process.is(*id));
-        self.processes().find_map(leader).ok_or_else(|| format!("{shard} has no leader"))
-    }
-
-    /// The lowest version of the cluster map that a process has.
-    pub fn oldest_map_version(&self) -> u64 {
-        self.processes().map(|process| process.table().map.version).min().unwrap_or(0)
+/// Whether an event would happen without any operation.
+fn is_periodic(nodes: &Machines, event: &Event) -> bool {
+    let process = |id: &NodeId| nodes.process(*id);
+    match event {
+        Event::Tick(..) => true,
+        Event::Deliver { message, .. } => match &**message {
+            PeerMessage::Raft { message, .. } => is_raft_heartbeat(message),
+            other => matches!(other, PeerMessage::Liveness { .. } | PeerMessage::Hibernate { .. }),
+        },
+        Event::StepConsensus(id, _, worker) => process(id).is_some_and(|p| p.is_consensus_step_periodic(*worker)),
+        Event::StepState(id, _, worker) => process(id).is_some_and(|p| p.is_state_step_periodic(*worker)),
+        _ => false,
     }
 }

@@ -1,5 +1,10 @@
 //! The simulated world: nodes, network and clients, and the loop that runs their events.
+//!
+//! The world moves messages, runs processes and injects the planned faults. Everything else is one of the `actors`, or a check that
+//! reads the `machines`.
 
+mod actions;
+mod actors;
 mod agenda;
 mod archivist;
 mod auditor;
@@ -16,6 +21,7 @@ mod filler;
 mod gateway_node;
 mod layers;
 mod loads;
+mod machines;
 mod membership;
 mod metered;
 mod operators;
@@ -30,21 +36,25 @@ mod tests;
 mod transactions;
 
 pub use clients::Group;
+pub use clocks::untimely;
+pub use sites::diverged;
+pub use transactions::unresolved;
 
 use crate::costs::meter::Meter;
 use crate::fault::{Counts, Fault, Kind};
 use crate::invariants::{Broken, Invariants};
+use crate::layers::Cases;
 use crate::network::Network;
-use crate::node::{NodeEffect, SimNode, TICK, Wake, records};
+use crate::node::{NodeEffect, TICK, Wake, records};
 use crate::plan::Plan;
+use actors::Actors;
 use agenda::Agenda;
 use bytes::Bytes;
 use clients::Clients;
-use cluster::placement::{Rules, plan};
-use cluster::{AdminCommand, ClusterMap, Feature, PeerMessage, bootstrap};
+use cluster::{AdminCommand, ClusterMap, PeerMessage, bootstrap};
 use command::Reply;
 use gateway::Port;
-use operators::Operators;
+use machines::Machines;
 use protocol::resp;
 use slot::Slot;
 use std::collections::BTreeMap;
@@ -55,7 +65,7 @@ use stdx::{Mono, NodeId, Rng, ShardId};
 
 /// An event in virtual time.
 #[derive(Debug)]
-enum Event {
+pub enum Event {
     /// A message arrives at an incarnation of a node, on a connection between nodes.
     Deliver { from: NodeId, to: NodeId, incarnation: u64, generation: u64, message: Box<PeerMessage> },
     /// A consensus side has something to do.
@@ -90,24 +100,10 @@ enum Event {
     Link(NodeId, NodeId, bool),
     /// A node tries to connect to a new member.
     Meet(NodeId, NodeId),
-    /// Operators advance their tasks.
-    Operate,
-    /// The auditor acts.
-    Audit,
-    /// A storage quota changes, as this number decides.
-    Quota(u64),
-    /// A privacy rule is added or removed, as this number decides.
-    PrivacyRule(u64),
-    /// The filler acts, unless it has sent a request since this one.
-    Fill(u64),
-    /// The restorer acts.
-    Restore,
-    /// The restorer of cuts acts.
-    RestoreCut,
+    /// An actor takes its next step.
+    Timer(actors::Timer),
     /// A step of the disruptor, in an incarnation of a node.
     Disrupt(NodeId, u64, Box<disruptor::DisruptorStep>),
-    /// The archivist acts.
-    Archive,
     /// A step of a backup, in an incarnation of a node.
     Backup(NodeId, u64, archivist::BackupStep),
     /// A step of a layer's tasks, in an incarnation of a node.
@@ -146,26 +142,20 @@ const BEGIN: Mono = Mono(1_000_000_000);
 
 /// A cluster and its clients.
 pub struct World {
-    plan: Plan,
+    /// The plan of the history.
+    pub plan: Plan,
     /// The cluster map at bootstrap.
     bootstrap_map: Arc<ClusterMap>,
-    /// The newest cluster map that any process has had, running or not.
-    latest: Arc<ClusterMap>,
     /// Virtual time, which no node can read.
     pub now: Mono,
     agenda: Agenda,
-    nodes: BTreeMap<NodeId, Slot>,
+    /// The machines of the nodes.
+    pub nodes: Machines,
     network: Network,
     clients: Clients,
-    operators: Operators,
-    auditor: Option<auditor::Auditor>,
+    /// The actors besides the clients.
+    pub actors: Actors,
     invariants: Invariants,
-    restorer: Option<restorer::Restorer>,
-    cut_restorer: Option<cut_restorer::CutRestorer>,
-    disruptor: disruptor::Disruptor,
-    filler: Option<filler::Filler>,
-    archivist: Option<archivist::Archivist>,
-    layers: Option<layers::Layers>,
     meter: Option<Meter>,
     /// The first rule that was broken.
     pub broken: Option<Broken>,
@@ -206,21 +196,12 @@ impl World {
         counts.add(Kind::Tables, u64::from(plan.shape.tables.is_some()));
         let mut clocks = rng.fork();
         let initial_member = |i| (NodeId(i), Slot::draw(&plan.shape, map.cluster_version, &mut clocks, &mut counts));
-        let nodes = (1..=plan.shape.nodes).map(initial_member).collect();
-        let backup = plan.upkeep.chores.iter().find(|chore| chore.work == crate::Work::Backup).copied();
+        let nodes = Machines::new((1..=plan.shape.nodes).map(initial_member).collect(), Arc::new(map.clone()));
         let network = Network::new(&plan, rng.fork());
         let mut world = World {
             clients: Clients::new(&plan, rng.fork()),
-            operators: Operators::new(&plan),
-            auditor: None,
+            actors: Actors::new(&plan),
             invariants: Invariants::new(members, &plan),
-            restorer: None,
-            cut_restorer: None,
-            disruptor: disruptor::Disruptor::new(&plan),
-            filler: None,
-            latest: Arc::new(map.clone()),
-            archivist: backup.map(|chore| archivist::Archivist::new(chore.dice)),
-            layers: layers::Layers::new(&plan),
             meter: None,
             bootstrap_map: Arc::new(map),
             now: BEGIN,
@@ -241,7 +222,7 @@ impl World {
             encoded: Vec::new(),
             plan,
         };
-        for id in world.ids() {
+        for id in world.nodes.ids() {
             world.after(Duration::ZERO, Event::Start(id));
         }
         for client in world.clients.numbers() {
@@ -251,7 +232,7 @@ impl World {
             world.after(fault.at, Event::Fault(number));
         }
         world.after(CHECKPOINT, Event::Checkpoint);
-        world.employ();
+        world.act(|actors, _, out| actors.operators.start(out));
         world
     }
 
@@ -278,49 +259,27 @@ impl World {
     pub fn counts(&self) -> Counts {
         let mut counts = self.counts.clone();
         counts.merge(&self.network.counts);
-        reshape::count(&self.map(), &self.plan, &mut counts);
+        reshape::count(&self.nodes.map(), &self.plan, &mut counts);
         counts
     }
 
     /// Splits, merges and etcd namespaces that were abandoned or deleted.
     pub fn given_up(&self) -> u64 {
-        reshape::count(&self.map(), &self.plan, &mut Counts::default())
-    }
-
-    fn ids(&self) -> Vec<NodeId> {
-        self.nodes.keys().copied().collect()
-    }
-
-    fn living(&self) -> Vec<NodeId> {
-        self.nodes.iter().filter(|(_, s)| s.process.is_some()).map(|(id, _)| *id).collect()
-    }
-
-    /// The nodes whose process runs and is not paused.
-    fn unpaused(&self) -> Vec<NodeId> {
-        self.living().into_iter().filter(|id| !self.nodes[id].paused).collect()
-    }
-
-    fn process(&self, id: NodeId) -> Option<&SimNode> {
-        self.nodes.get(&id)?.process.as_ref()
-    }
-
-    fn processes(&self) -> impl Iterator<Item = &SimNode> {
-        self.nodes.values().filter_map(|slot| slot.process.as_ref())
-    }
-
-    /// A node's process, if it is still this incarnation.
-    fn incarnation(&self, id: NodeId, incarnation: u64) -> Option<&SimNode> {
-        self.nodes.get(&id)?.incarnation(incarnation)
-    }
-
-    /// Whether a node runs, and the cluster version that it knows allows a feature.
-    fn allows(&self, id: NodeId, feature: Feature) -> bool {
-        self.process(id).is_some_and(|process| process.table().map.cluster_version.allows(feature))
+        reshape::count(&self.nodes.map(), &self.plan, &mut Counts::default())
     }
 
     /// Submits an admin command through a node, and drops its answer.
     fn suggest_at(&mut self, id: NodeId, command: &AdminCommand) {
         self.with(id, None, |node, now, _, out| node.suggest(command, now, out));
+    }
+
+    /// How often each case of the plan's layer has occurred.
+    pub fn cases(&self) -> Cases {
+        let Actors { layers, disruptor, cut_restorer, .. } = &self.actors;
+        let mut cases = layers.as_ref().map(|layers| layers.cases.clone()).unwrap_or_default();
+        cases.extend(transactions::cases(&self.nodes, &self.plan, disruptor, cut_restorer.as_ref()));
+        cases.extend(sites::cases(&self.nodes.map(), &self.plan, &self.counts));
+        cases
     }
 
     fn after(&mut self, time: Duration, event: Event) {
@@ -413,17 +372,16 @@ impl World {
             Event::Start(id) => self.start(id),
             Event::Link(id, peer, up) => self.with(id, None, |node, now, _, out| node.link(peer, up, now, out)),
             Event::Meet(id, peer) => self.meet(id, peer),
-            Event::Operate => self.operate(),
-            Event::Audit => self.audit(),
-            Event::Quota(dice) => self.change_quota(dice),
-            Event::PrivacyRule(dice) => self.change_privacy_rule(dice),
             Event::Resume(id) => self.resume(id),
-            Event::Fill(number) => self.fill(number),
-            Event::Restore => self.restore(),
-            Event::RestoreCut => self.restore_cut(),
-            Event::Disrupt(id, incarnation, step) => self.disruptor_step(id, incarnation, *step),
-            Event::Archive => self.archive(),
-            Event::Backup(id, incarnation, step) => self.backup_step(id, incarnation, step),
+            Event::Timer(timer) => self.act(|actors, scene, out| actors.wake(timer, scene, out)),
+            Event::Disrupt(id, incarnation, step) => {
+                self.act(|actors, scene, out| actors.disruptor.run(id, incarnation, *step, scene, out))
+            }
+            Event::Backup(id, incarnation, step) => self.act(|actors, scene, out| {
+                if let Some(archivist) = &mut actors.archivist {
+                    archivist.run(id, incarnation, step, scene, out);
+                }
+            }),
             Event::Layer(id, incarnation, step) => self.layer_step(id, incarnation, *step),
             Event::Fault(number) => self.fault(number),
             Event::Silence(number) => self.silence(number),
@@ -437,7 +395,7 @@ impl World {
     }
 
     fn tick(&mut self, id: NodeId, incarnation: u64, round: u64) {
-        let Some(process) = self.incarnation(id, incarnation) else { return };
+        let Some(process) = self.nodes.incarnation(id, incarnation) else { return };
         // The bounds are sized for the shards of a seed, and a measurement may have thousands.
         if self.meter.is_none()
             && let Err(why) = self.invariants.amounts(id, &process.amounts(), self.now)
@@ -448,17 +406,17 @@ impl World {
         let machine = self.nodes[&id].machine_clock(self.now);
         self.with(id, Some(incarnation), |node, now, _, out| node.tick(round, now, machine, out));
         self.compact(id, round);
-        if self.filler.is_some() {
+        if self.actors.filler.is_some() {
             self.with(id, Some(incarnation), |node, _, _, out| node.weigh_ballast(round, out));
         }
-        if self.archivist.is_some() {
+        if self.actors.archivist.is_some() {
             self.with(id, Some(incarnation), |node, now, wall, out| {
                 node.with_agent(now, wall, out, backup::Agent::tick)
             });
         }
         if round.is_multiple_of(ATTEND_TICKS) {
             self.attend(id);
-            self.check_time(id);
+            self.require(clocks::check_time(&self.nodes, &self.plan, self.now, id));
         }
     }
 
@@ -472,7 +430,7 @@ impl World {
 
     /// Why the healed cluster has not settled; `None` once it has.
     pub fn unsettled(&self) -> Option<String> {
-        for (id, slot) in &self.nodes {
+        for (id, slot) in self.nodes.iter() {
             match &slot.process {
                 None => return Some(format!("{id} is down")),
                 Some(process) if !process.is_intact() => return Some(format!("{id} has replicas to be rebuilt")),
@@ -480,60 +438,25 @@ impl World {
                 Some(_) => {}
             }
         }
-        if let Some(filler) = &self.filler {
+        if let Some(filler) = &self.actors.filler {
             return Some(filler.to_string());
         }
         self.clients.unanswered().map(|client| format!("client {client} was not answered since the cluster was healed"))
     }
 
-    /// The newest cluster map that a process has, or had.
-    pub fn map(&self) -> Arc<ClusterMap> {
-        let newest = self.processes().map(|process| process.table().map.clone()).max_by_key(|map| map.version);
-        newest.filter(|map| map.version > self.latest.version).unwrap_or_else(|| self.latest.clone())
+    /// Compares the data of an available namespace's sites, which are equal, with what their clients were told.
+    pub fn check_sites(&mut self) {
+        let history = self.clients.groups.first().map_or(&[][..], |group| &group.history);
+        self.require(sites::check(&self.nodes, &self.plan, history));
     }
 
-    /// Why placement has not finished; `None` once it has.
-    pub fn misplaced(&self) -> Option<String> {
-        let map = self.map();
-        if let Some((id, _)) = map.shards.iter().find(|(_, record)| record.moving) {
-            return Some(format!("shard {id} is moving"));
-        }
-        if let Some((id, _)) = map.shards.iter().find(|(_, record)| record.forming.is_some()) {
-            return Some(format!("shard {id} is being formed"));
-        }
-        if let Some((id, _)) = map.shards.iter().find(|(_, record)| record.merging.is_some()) {
-            return Some(format!("shard {id} is being merged"));
-        }
-        let unwanted = |(id, slot): (&NodeId, &Slot)| {
-            let table = slot.process.as_ref()?.table();
-            let left = table.shards.values().find(|handle| handle.local.is_some() && !map.hosts(*id, handle.id))?;
-            Some(format!("{id} still has a replica of {}", left.id))
-        };
-        let rules = Rules::default();
-        let next = || plan(&map, &BTreeMap::new(), &rules).into_iter().next().map(|step| step.reason);
-        self.nodes.iter().find_map(unwanted).or_else(next)
-    }
-
-    /// The replicas of a shard that are not at the same applied index; `None` when there are none.
-    pub fn lagging(&self) -> Option<String> {
-        for (id, record) in &self.map().shards {
-            let shard = ShardId(*id);
-            let slots = record.replicas.iter().filter_map(|node| self.nodes.get(&NodeId(*node)));
-            let mut all: Vec<u64> = slots.map(|slot| slot.applied(shard)).collect();
-            all.dedup();
-            if all.len() > 1 {
-                return Some(format!("replicas of {shard} stand at {all:?}"));
-            }
-        }
-        None
-    }
-
-    /// The watchers that lack the last events of the etcd namespace; `None` if there are none.
-    pub fn lagging_watchers(&self) -> Option<String> {
-        let processes = || self.nodes.iter().filter_map(|(id, slot)| Some((id, slot.process.as_ref()?)));
-        let (reached, id) = processes().filter_map(|(id, process)| Some((process.watched_revision()?, id))).min()?;
-        let present = processes().filter_map(|(_, process)| process.etcd_revision()).max()?;
-        (reached < present).then(|| format!("the watchers of {id} stand at revision {reached} of {present}"))
+    /// Checks the audit log, the counted sizes and the subject indexes. All replicas must have caught up.
+    pub fn check_stored_state(&mut self) {
+        self.act(|actors, scene, out| {
+            actors.auditor.iter().for_each(|auditor| out.require(auditor.check_log(scene.nodes)));
+            quotas::check_sizes(scene.nodes, out);
+            privacy::check_subject_indexes(scene.nodes, out);
+        });
     }
 
     /// All groups of clients with their histories.

@@ -2,7 +2,9 @@
 //! among faults, splits, merges and restores. On every replica that has finished, the index must equal what its keys and rules give.
 //! It also changes and removes a retention rule: each key under it must expire, and none by a rule that has changed.
 
-use super::{Event, World};
+use super::actions::{Actions, Scene};
+use super::actors::Timer;
+use super::machines::Machines;
 use crate::fault::Kind;
 use crate::random::choose;
 use cluster::{AdminCommand, ClusterMap, Feature, PrivacyChange};
@@ -30,55 +32,52 @@ fn next_retention(map: &ClusterMap, namespace: String, rng: &mut Rng) -> Privacy
     }
 }
 
-impl World {
-    /// One step of the operator. `dice` seeds it and the next one.
-    pub(super) fn change_privacy_rule(&mut self, dice: u64) {
-        if self.healed {
-            return;
-        }
-        self.check_subject_indexes();
-        let mut rng = Rng::new(dice);
-        let by = choose(&mut rng, &self.unpaused());
-        let map = by.and_then(|by| Some(self.nodes[&by].process.as_ref()?.table().map.clone()));
-        if let Some((by, map)) = by.zip(map).filter(|(_, map)| map.cluster_version.allows(Feature::Privacy)) {
-            let namespace = if rng.one_in(2) { "default" } else { "cluster" }.to_owned();
-            let pattern = PATTERNS[rng.below(PATTERNS.len() as u64) as usize].to_owned();
-            let change = match map.namespace(&namespace).and_then(|(id, _)| map.privacy.patterns(id).next()) {
-                _ if rng.one_in(3) => next_retention(&map, namespace, &mut rng),
-                Some((rule, _)) => PrivacyChange::Remove(rule),
-                None => PrivacyChange::AddRule { namespace, pattern },
-            };
-            self.suggest_at(by, &AdminCommand::Privacy { change });
-        }
-        self.after(INTERVAL, Event::PrivacyRule(rng.next_u64()));
+/// One step of the operator. `dice` seeds it and the next one.
+pub fn change_rule(dice: u64, scene: &Scene<'_>, out: &mut Actions) {
+    if scene.is_healed {
+        return;
     }
+    check_subject_indexes(scene.nodes, out);
+    let mut rng = Rng::new(dice);
+    let by = choose(&mut rng, &scene.nodes.unpaused());
+    let map = by.and_then(|by| Some(scene.nodes[&by].process.as_ref()?.table().map.clone()));
+    if let Some((by, map)) = by.zip(map).filter(|(_, map)| map.cluster_version.allows(Feature::Privacy)) {
+        let namespace = if rng.one_in(2) { "default" } else { "cluster" }.to_owned();
+        let pattern = PATTERNS[rng.below(PATTERNS.len() as u64) as usize].to_owned();
+        let change = match map.namespace(&namespace).and_then(|(id, _)| map.privacy.patterns(id).next()) {
+            _ if rng.one_in(3) => next_retention(&map, namespace, &mut rng),
+            Some((rule, _)) => PrivacyChange::Remove(rule),
+            None => PrivacyChange::AddRule { namespace, pattern },
+        };
+        out.suggest(by, AdminCommand::Privacy { change });
+    }
+    out.set_timer(INTERVAL, Timer::PrivacyRule(rng.next_u64()));
+}
 
-    /// Checks the subject indexes of all replicas that serve.
-    pub fn check_subject_indexes(&mut self) {
-        let mut verdicts = Vec::new();
-        let tables = self.processes().map(|process| process.table());
-        for table in tables.filter(|table| !table.map.privacy.is_default()) {
-            for shard in table.serving().filter(|shard| shard.layout.is_redis() && !shard.is_quarantined()) {
-                let Some(view) = shard.local.as_ref().map(|local| local.replica.read()) else { continue };
-                // A restored shard has its keys before it has adopted their rules.
-                let awaits_rules = table.map.shards.get(&shard.id.0).is_some_and(|record| record.restored_index > 0)
-                    && table.map.privacy.rules_of(shard.namespace) != privacy::Rules::default()
-                    && matches!(view.get(&POLICY_KEY), Ok(None));
-                // A replica that lags may still be receiving its half of a split.
-                if matches!(state::split::taken(&view), Ok(None)) && !shard.awaits_slots() && !awaits_rules {
-                    verdicts.extend(
-                        state::subjects::verify_index(&view, view.applied().stamp_ms)
-                            .map(|verdict| (shard.id, verdict)),
-                    );
-                }
+/// Checks the subject indexes of all replicas that serve.
+pub fn check_subject_indexes(nodes: &Machines, out: &mut Actions) {
+    let mut verdicts = Vec::new();
+    let tables = nodes.processes().map(|process| process.table());
+    for table in tables.filter(|table| !table.map.privacy.is_default()) {
+        for shard in table.serving().filter(|shard| shard.layout.is_redis() && !shard.is_quarantined()) {
+            let Some(view) = shard.local.as_ref().map(|local| local.replica.read()) else { continue };
+            // A restored shard has its keys before it has adopted their rules.
+            let awaits_rules = table.map.shards.get(&shard.id.0).is_some_and(|record| record.restored_index > 0)
+                && table.map.privacy.rules_of(shard.namespace) != privacy::Rules::default()
+                && matches!(view.get(&POLICY_KEY), Ok(None));
+            // A replica that lags may still be receiving its half of a split.
+            if matches!(state::split::taken(&view), Ok(None)) && !shard.awaits_slots() && !awaits_rules {
+                verdicts.extend(
+                    state::subjects::verify_index(&view, view.applied().stamp_ms).map(|verdict| (shard.id, verdict)),
+                );
             }
         }
-        for (shard, verdict) in verdicts {
-            match verdict {
-                Ok(0) => {}
-                Ok(_) => self.counts.hit(Kind::SubjectIndex),
-                Err(why) => self.break_rule(format!("in {shard}, {why}")),
-            }
+    }
+    for (shard, verdict) in verdicts {
+        match verdict {
+            Ok(0) => {}
+            Ok(_) => out.hit(Kind::SubjectIndex),
+            Err(why) => out.break_rule(format!("in {shard}, {why}")),
         }
     }
 }

@@ -8,7 +8,9 @@
 //! - A shard that a standby's follower has claimed takes no part or claim of an earlier one.
 //! - Every restore ends.
 
-use super::{Event, World};
+use super::actions::{Actions, Scene};
+use super::actors::Timer;
+use super::machines::Machines;
 use crate::fault::Kind;
 use crate::invariants::backups::apply;
 use crate::node::Waiter;
@@ -248,6 +250,22 @@ impl Round {
         }
         Ok(())
     }
+
+    /// Checks what the replicas of the restored shard would serve.
+    fn check_replicas(&self, is_over: bool, nodes: &Machines, out: &mut Actions) {
+        let Some((_, shard)) = self.hidden else { return };
+        let served = |slot: &super::Slot| slot.process.as_ref()?.served_records(shard, &PREFIX);
+        let mut replicas = nodes.iter().filter_map(|(id, slot)| Some((*id, served(slot)?)));
+        if let Some((node, records)) = replicas.find(|(_, records)| self.stage < Stage::Publish || *records != model())
+        {
+            out.break_rule(format!(
+                "{node} would serve {} records of {shard} in the stage {:?}",
+                records.len(),
+                self.stage
+            ));
+        }
+        out.count(Kind::Restore, u64::from(is_over && self.finished_at > 0));
+    }
 }
 
 /// That of a backup with legal holds in the restored namespace and in a deleted one.
@@ -267,25 +285,23 @@ fn inheritance(map: &ClusterMap, restored: &str) -> Option<Inheritance> {
     Some(Inheritance::default().with_users(&backup, time).with_deletions(&backup, time))
 }
 
-impl World {
-    /// Starts the restorer unless it has started. Returns whether it has ended.
-    pub(super) fn employ_restorer(&mut self, dice: u64) -> bool {
-        if self.plan.restores_cuts() {
-            return self.employ_cut_restorer(dice);
-        }
-        if self.restorer.is_none() {
-            let mut rng = Rng::new(dice);
-            let round = Some(Round::draw(1, &mut rng));
-            self.restorer = Some(Restorer { rng, round, request: (IGNORED, self.now) });
-            self.after(INTERVAL, Event::Restore);
-        }
-        self.restorer.as_ref().is_some_and(|restorer| restorer.round.is_none()) && self.map().restores.is_empty()
+impl Restorer {
+    pub fn start(dice: u64, now: Mono, out: &mut Actions) -> Restorer {
+        out.set_timer(INTERVAL, Timer::Restore);
+        let mut rng = Rng::new(dice);
+        let round = Some(Round::draw(1, &mut rng));
+        Restorer { rng, round, request: (IGNORED, now) }
+    }
+
+    /// Whether the last round is over, and no restore runs.
+    pub fn has_ended(&self, nodes: &Machines) -> bool {
+        self.round.is_none() && nodes.map().restores.is_empty()
     }
 
     /// One step of the restorer.
-    pub(super) fn restore(&mut self) {
-        let (map, now, healed) = (self.map(), self.now, self.healed);
-        let Some(Restorer { rng, round: current, request }) = &mut self.restorer else { return };
+    pub fn step(&mut self, scene: &Scene<'_>, out: &mut Actions) {
+        let (map, now, healed) = (scene.nodes.map(), scene.now, scene.is_healed);
+        let Restorer { rng, round: current, request } = self;
         let Some(round) = current else { return };
         let before = round.stage;
         round.follow(&map);
@@ -317,53 +333,34 @@ impl World {
             sent.push((IGNORED, shard, superseded_request(rng)));
         }
         let (dice, moves_leader) = (rng.next_u64() as usize, rng.one_in(10));
-        let running = self.unpaused();
+        let running = scene.nodes.unpaused();
         for ((number, shard, work), by) in sent.into_iter().zip(running.iter().cycle().skip(dice % 16)) {
-            self.with(*by, None, |node, now, _, out| node.submit(shard, work, Waiter::Restorer(number), now, out));
+            out.call(*by, None, move |node, now, _, out| node.submit(shard, work, Waiter::Restorer(number), now, out));
         }
         // Faults alone seldom let a replica lead, follow and lead again within one restore.
         if let Some((_, shard)) = seen.hidden.filter(|_| seen.stage == Stage::Load && moves_leader && !healed)
-            && let Some(to) = running.iter().cycle().nth(dice / 16 % 16)
+            && let Some(&to) = running.iter().cycle().nth(dice / 16 % 16)
         {
             for by in &running {
-                self.with(*by, None, |node, _, _, out| node.transfer_leadership(shard, *to, out));
+                out.call(*by, None, move |node, _, _, out| node.transfer_leadership(shard, to, out));
             }
         }
-        self.check_restored(&seen, is_over);
-        self.after(INTERVAL, Event::Restore);
-    }
-
-    fn check_restored(&mut self, round: &Round, is_over: bool) {
-        let Some((_, shard)) = round.hidden else { return };
-        let served = |slot: &super::Slot| slot.process.as_ref()?.served_records(shard, &PREFIX);
-        let mut replicas = self.nodes.iter().filter_map(|(id, slot)| Some((*id, served(slot)?)));
-        if let Some((node, records)) = replicas.find(|(_, records)| round.stage < Stage::Publish || *records != model())
-        {
-            self.break_rule(format!(
-                "{node} would serve {} records of {shard} in the stage {:?}",
-                records.len(),
-                round.stage
-            ));
-        }
-        self.counts.add(Kind::Restore, u64::from(is_over && round.finished_at > 0));
+        out.then(move |_, scene, out| seen.check_replicas(is_over, scene.nodes, out));
+        out.set_timer(INTERVAL, Timer::Restore);
     }
 
     /// The answer to a request of the restorer.
-    pub(super) fn restore_answered(&mut self, number: u64, answer: Result<Reply, Fault>) {
-        if let Some(restorer) = &mut self.cut_restorer {
-            let checked = restorer.answered(number, answer);
-            return self.require(checked);
-        }
-        let Some(Restorer { round: Some(round), request, .. }) = &mut self.restorer else { return };
+    pub fn answered(&mut self, number: u64, answer: Result<Reply, Fault>, now: Mono, out: &mut Actions) {
+        let Restorer { round: Some(round), request, .. } = self else { return };
         round.is_written |= number == WRITE + round.number && answer == Ok(Reply::OK);
         let Some(reply) = answer.ok().filter(|_| number == request.0) else { return };
         // Changes of the cluster map show in the map, and are repeated at leisure.
         if matches!(round.stage, Stage::Load | Stage::Claim | Stage::Finish | Stage::Seal | Stage::Read) {
-            *request = (number + 1, self.now);
+            *request = (number + 1, now);
         }
         if let Err(why) = round.answered(&reply) {
             let name = round.name();
-            self.break_rule(format!("the restore of {name}: {why}"));
+            out.break_rule(format!("the restore of {name}: {why}"));
         }
     }
 }

@@ -65,7 +65,7 @@ fn watchers_are_told_events_and_progress_on_every_node() {
     // Loads with such a seed use the etcd namespace. Two of the nodes have no replica of it.
     let mut world = World::new(Plan::steady(8, 5, 1, Duration::ZERO));
     world.run_for(Duration::from_secs(3));
-    for node in world.ids().into_iter().cycle().take(30) {
+    for node in world.nodes.ids().into_iter().cycle().take(30) {
         world.break_connections(node);
         world.run_for(Duration::from_millis(100));
     }
