@@ -74,7 +74,8 @@ pub fn remedy(map: &ClusterMap) -> Option<String> {
     let has_sites = |name: &&str| map.namespace(name).is_some_and(|(_, record)| record.sites.is_some());
     let (cramped, too_low): (Vec<&str>, Vec<&str>) =
         too_low.into_iter().partition(|name| has_sites(name) && !fits_safe_replicas(map, name));
-    let mut commands: Vec<String> = if map.topology().largest_factor() > REPLICAS_SAFE || too_low.iter().any(has_sites) {
+    let mut commands: Vec<String> = if map.topology().largest_factor() > REPLICAS_SAFE || too_low.iter().any(has_sites)
+    {
         // Without a namespace the command would take replicas from those that have more, and skip those with sites.
         too_low.iter().map(|name| format!("`{command} --namespace {name}`")).collect()
     } else {

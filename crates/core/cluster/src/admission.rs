@@ -350,7 +350,6 @@ impl Applicant {
     }
 }
 
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -469,7 +468,8 @@ mod tests {
     #[test]
     fn a_token_for_a_member_admits_its_replacement_once() {
         let (map, token) = (map(&["", "", ""]), token(3, 1));
-        let early = ClusterMap { cluster_version: ClusterVersion(Feature::ReplacementTokens as u32 - 1), ..map.clone() };
+        let early =
+            ClusterMap { cluster_version: ClusterVersion(Feature::ReplacementTokens as u32 - 1), ..map.clone() };
         assert_eq!(invite(&early, &token, true), Err(Refusal::NoReplacementYet(3)));
         let invited = invite(&map, &token, true).unwrap();
         let apply = |map: &ClusterMap, host, directory, runs| {
@@ -492,7 +492,13 @@ mod tests {
         let invited = invite(&map, &token(4, 1), false).unwrap();
         assert_eq!(invite(&invited, &token(4, 2), false), Err(Refusal::NumberTaken(4)));
         assert_eq!(invite(&invited, &token(3, 2), false), Err(Refusal::NumberTaken(3)), "it is a node");
-        assert_eq!((invited.admission.next_node(&invited.nodes, NOW), invited.admission.next_node(&invited.nodes, WallMs(NOW.0 + MINUTE_MS))), (5, 4));
+        assert_eq!(
+            (
+                invited.admission.next_node(&invited.nodes, NOW),
+                invited.admission.next_node(&invited.nodes, WallMs(NOW.0 + MINUTE_MS))
+            ),
+            (5, 4)
+        );
     }
 
     #[test]

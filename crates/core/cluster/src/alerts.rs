@@ -115,11 +115,10 @@ impl AlertPolicy {
     }
 }
 
-
 #[cfg(test)]
 mod tests {
-    use crate::ClusterMap;
     use super::*;
+    use crate::ClusterMap;
     use crate::testing::map;
     use crate::{AdminCommand, ClusterVersion, Feature};
 

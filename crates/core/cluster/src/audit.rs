@@ -108,7 +108,7 @@ impl AuditPolicy {
                 return invalid("the audit log's maximum size must be between 1 MiB and 64 GiB");
             }
             AuditChange::Set { enabled, max_age_ms, max_bytes } => {
-                                self.enabled = enabled.unwrap_or(self.enabled);
+                self.enabled = enabled.unwrap_or(self.enabled);
                 self.max_age_ms = max_age_ms.unwrap_or(self.max_age_ms);
                 self.max_bytes = max_bytes.unwrap_or(self.max_bytes);
             }
@@ -131,7 +131,7 @@ impl AuditPolicy {
         {
             return Err(Refusal::NoNamespace(name.clone()));
         }
-                self.enabled = true;
+        self.enabled = true;
         if self.rules.values().any(|known| known == rule) {
             return Ok(());
         }
@@ -177,7 +177,6 @@ impl AuditRule {
         (start <= prefix || start.starts_with(prefix)) && (end == [0] || prefix < end)
     }
 }
-
 
 #[cfg(test)]
 mod tests {

@@ -214,7 +214,13 @@ impl Backups {
         self.grace.get(&job).filter(|grace| now_ms < grace.until_ms).map_or(schedule.keep_ms, |grace| grace.keep_ms)
     }
 
-    pub(crate) fn change(&mut self, change: &BackupChange, namespaces: &Namespaces, version: ClusterVersion, now: WallMs) -> Result<(), Refusal> {
+    pub(crate) fn change(
+        &mut self,
+        change: &BackupChange,
+        namespaces: &Namespaces,
+        version: ClusterVersion,
+        now: WallMs,
+    ) -> Result<(), Refusal> {
         match change {
             BackupChange::Identify(source) if self.source == 0 => self.source = *source,
             BackupChange::Identify(_) => {}
@@ -350,7 +356,6 @@ impl BackupSpec {
     }
 }
 
-
 /// A step of taking a cut, for the leader of each shard.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum CutStep {
@@ -471,7 +476,7 @@ mod tests {
         let keep = |map: &mut ClusterMap, url, keep_ms, now_ms| {
             let schedule = BackupSchedule { keep_ms, ..BackupSchedule::default() };
             let change = BackupChange::Start(spec(url, Some(schedule)));
-map.backups.change(&change, &map.namespaces, map.cluster_version, WallMs(now_ms)).unwrap();
+            map.backups.change(&change, &map.namespaces, map.cluster_version, WallMs(now_ms)).unwrap();
             [GRACE_MS - 1, GRACE_MS].map(|at| map.backups.keep_ms(map.backups.last_job, schedule, at))
         };
         let map = &mut cluster();

@@ -29,7 +29,8 @@ impl<'a> BackupRegions<'a> {
             let restored = self.restores.values().flat_map(|restore| &restore.namespaces);
             let coming = restored.filter_map(|(id, settings)| Some((*id, settings.regions.as_ref()?)));
             let all = self.namespaces.iter().map(|(id, record)| (*id, &record.regions)).chain(coming);
-            let bound = all.filter(move |(id, regions)| !regions.is_empty() && spec.selects(self.namespaces, self.restores, *id));
+            let bound = all
+                .filter(move |(id, regions)| !regions.is_empty() && spec.selects(self.namespaces, self.restores, *id));
             let outside = bound.filter(|(_, regions)| spec.region.as_ref().is_none_or(|own| !regions.contains(own)));
             outside.map(move |(id, regions)| (job, id, regions))
         })

@@ -22,12 +22,15 @@ impl ClusterMap {
     pub fn check_invariants(&self) {
         for (id, shard) in &self.shards {
             check_replicas(&self.nodes, *id, shard);
-                assert!(self.namespaces.contains_key(&shard.namespace), "the namespace of shard {id} is not in the map");
-    assert!(!self.retired.contains_key(id), "shard {id} is both present and retired");
-    if let Some(restore) = shard.restore {
-        assert!(self.restores.contains_key(&restore), "shard {id} is hidden by restore {restore}, which has ended");
-    }
-check_partners(&self.shards, *id, shard);
+            assert!(self.namespaces.contains_key(&shard.namespace), "the namespace of shard {id} is not in the map");
+            assert!(!self.retired.contains_key(id), "shard {id} is both present and retired");
+            if let Some(restore) = shard.restore {
+                assert!(
+                    self.restores.contains_key(&restore),
+                    "shard {id} is hidden by restore {restore}, which has ended"
+                );
+            }
+            check_partners(&self.shards, *id, shard);
         }
         check_slots(&self.namespaces, &self.shards);
         check_sites(&self.namespaces, &self.shards);
@@ -45,7 +48,6 @@ check_partners(&self.shards, *id, shard);
         let standbys = self.restores.values().filter_map(|restore| restore.standby()).count();
         assert!(standbys <= 1, "a cluster has at most one standby");
     }
-
 }
 
 fn check_replicas(nodes: &Nodes, id: u32, shard: &ShardRecord) {
@@ -87,12 +89,8 @@ fn check_slots(namespaces: &Namespaces, shards: &Shards) {
     }
     for (namespace, mut ranges) in serving {
         ranges.sort_unstable_by_key(|slots| slots.start);
-        let follow =
-            |next: u16, slots: &SlotRange| (slots.start == next && next <= slots.end).then(|| slots.end + 1);
+        let follow = |next: u16, slots: &SlotRange| (slots.start == next && next <= slots.end).then(|| slots.end + 1);
         let end = ranges.iter().try_fold(0, follow);
-        assert!(
-            end == Some(SLOT_COUNT),
-            "the shards of namespace {namespace} do not partition the slots: {ranges:?}"
-        );
+        assert!(end == Some(SLOT_COUNT), "the shards of namespace {namespace} do not partition the slots: {ranges:?}");
     }
 }

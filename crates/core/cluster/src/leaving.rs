@@ -49,7 +49,6 @@ impl Topology<'_> {
             zones(Some(node)) >= zones(None).min(usize::from(namespace.replication_factor))
         })
     }
-
 }
 
 /// Checks that removing a node loses no replica. `held` is [`crate::ClusterMap::held`] of the node.
@@ -66,11 +65,10 @@ pub(crate) fn check_spare(shards: &Shards, node: u64, held: usize) -> Result<(),
     }
 }
 
-
 #[cfg(test)]
 mod tests {
-    use crate::ClusterMap;
     use super::*;
+    use crate::ClusterMap;
     use crate::admin_command::AdminCommand;
     use crate::testing::{after, map, node};
 
@@ -98,7 +96,11 @@ mod tests {
         let refusal = Refusal::NeededInRegions { namespace: "default".into(), left: 2, replicas: 3 };
         assert_eq!(map.after(&AdminCommand::Drain { node: 4 }), Err(refusal));
         assert_eq!(map.topology().first_to_leave(), Some(1));
-        assert_eq!(in_eu(&["c", "a", "a", "b"]).topology().first_to_leave(), None, "node 1 is the third zone of the others");
+        assert_eq!(
+            in_eu(&["c", "a", "a", "b"]).topology().first_to_leave(),
+            None,
+            "node 1 is the third zone of the others"
+        );
     }
 
     #[test]

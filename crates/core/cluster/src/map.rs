@@ -4,7 +4,6 @@
 //! The map's own methods read and change its nodes, namespaces and shards. A feature's methods are on the type of its field, such as
 //! [`Backups`] or [`Quotas`], and get the tables that they need as arguments.
 
-use crate::topology::Topology;
 use crate::admission::{Admission, is_zero};
 use crate::alerts::AlertPolicy;
 use crate::audit::AuditPolicy;
@@ -18,6 +17,7 @@ use crate::quota::Quotas;
 use crate::restore::RestoreRecord;
 use crate::role::Role;
 use crate::scaling::Policy;
+use crate::topology::Topology;
 use crate::unknown::Unknown;
 use crate::version::{ClusterVersion, Rise};
 use crate::{SLOT_COUNT, SlotRange};

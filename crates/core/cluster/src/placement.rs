@@ -305,7 +305,8 @@ impl<'a> Planner<'a> {
             return factor;
         }
         let staying = || map.topology().holders(shard.namespace);
-        let zones: BTreeSet<_> = staying().filter(|node| !self.is_dead(*node)).map(|node| map.topology().zone(node)).collect();
+        let zones: BTreeSet<_> =
+            staying().filter(|node| !self.is_dead(*node)).map(|node| map.topology().zone(node)).collect();
         factor.max(match (zones.len(), staying().count()) {
             (5.., _) => 5,
             (_, 3..) => 3,
@@ -314,7 +315,8 @@ impl<'a> Planner<'a> {
     }
 
     fn constrain_regions(&mut self, id: u32, shard: &ShardRecord) -> Option<Step> {
-        let outside = shard.replicas.iter().copied().find(|n| !self.map.topology().is_in_regions(*n, shard.namespace))?;
+        let outside =
+            shard.replicas.iter().copied().find(|n| !self.map.topology().is_in_regions(*n, shard.namespace))?;
         let reason =
             |to: u64| format!("node {outside} is outside of the namespace's regions; node {to} takes its replica");
         self.replace(id, shard, outside, reason)
@@ -375,7 +377,8 @@ impl<'a> Planner<'a> {
     /// move would take away the only target of a drain. Only a shard that is known to be large is worth that.
     fn is_pinned(&self, id: u32, shard: &ShardRecord, node: u64) -> bool {
         self.seen.disks.get(&node) == Some(&Disk::Full)
-            && self.usable.iter().filter(|n| self.map.topology().may_hold(**n, shard.namespace)).count() < shard.replicas.len()
+            && self.usable.iter().filter(|n| self.map.topology().may_hold(**n, shard.namespace)).count()
+                < shard.replicas.len()
             && self.seen.loads.get(&id).is_none_or(|load| load.size.amount < LARGE_SHARD_BYTES)
     }
 

@@ -171,7 +171,12 @@ impl PrivacyPolicy {
         patterns
     }
 
-    pub(crate) fn apply(&mut self, change: &PrivacyChange, namespaces: &Namespaces, now: WallMs) -> Result<(), Refusal> {
+    pub(crate) fn apply(
+        &mut self,
+        change: &PrivacyChange,
+        namespaces: &Namespaces,
+        now: WallMs,
+    ) -> Result<(), Refusal> {
         let changed = match change {
             PrivacyChange::AddRule { namespace, pattern } => {
                 let namespace = namespace_for_rules(namespaces, namespace)?;
@@ -310,11 +315,10 @@ fn namespace_for_rules(namespaces: &Namespaces, name: &str) -> Result<NamespaceI
     Ok(namespace)
 }
 
-
 #[cfg(test)]
 mod tests {
-    use crate::ClusterMap;
     use super::*;
+    use crate::ClusterMap;
     use crate::testing::{after, map};
     use crate::{AdminCommand, ClusterVersion, Feature};
 

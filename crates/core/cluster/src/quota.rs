@@ -2,8 +2,8 @@
 
 use crate::admin_command::Refusal;
 use crate::map::Shards;
-use crate::version::{ClusterVersion, Feature};
 use crate::namespace::{Layout, Namespaces, named};
+use crate::version::{ClusterVersion, Feature};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;

@@ -137,7 +137,6 @@ impl ClusterMap {
         let others = self.nodes.iter().filter(move |(id, other)| **id != node && other.role.is_gateway());
         others.filter(|(_, other)| record.shared_address(other).is_some()).map(|(id, _)| *id)
     }
-
 }
 
 #[cfg(test)]

@@ -64,7 +64,8 @@ impl<'a> Topology<'a> {
     pub(crate) fn is_in_regions(self, node: u64, namespace: NamespaceId) -> bool {
         let regions = self.namespaces.get(&namespace).map(|n| &n.regions).filter(|regions| !regions.is_empty());
         regions.is_none_or(|regions| self.nodes.get(&node).is_some_and(|node| regions.contains(&node.region)))
-            && site_of(self.namespaces, namespace).is_none_or(|site| self.nodes.get(&node).is_some_and(|node| site.contains(node)))
+            && site_of(self.namespaces, namespace)
+                .is_none_or(|site| self.nodes.get(&node).is_some_and(|node| site.contains(node)))
     }
 
     /// Whether a node's role allows it a replica of a namespace, given the other nodes of the cluster.

@@ -237,7 +237,11 @@ pub struct Rise {
 
 impl Rise {
     /// Begins a raise to `to`, or cancels the pending one if `to` is already reached.
-    pub(crate) fn begin(pending: &mut Option<Rise>, current: ClusterVersion, to: ClusterVersion) -> Result<(), Refusal> {
+    pub(crate) fn begin(
+        pending: &mut Option<Rise>,
+        current: ClusterVersion,
+        to: ClusterVersion,
+    ) -> Result<(), Refusal> {
         if to > ClusterVersion::LATEST {
             return Err(Refusal::UnknownVersion(to));
         }
@@ -268,8 +272,8 @@ impl Rise {
 
 #[cfg(test)]
 mod tests {
-    use crate::ClusterMap;
     use super::*;
+    use crate::ClusterMap;
     use crate::testing::{after, map, node};
 
     #[test]

@@ -93,9 +93,9 @@ impl ClusterMap {
             }
             AdminCommand::Admit { node, record } => map.admit(*node, record)?,
             AdminCommand::Join { node, record, directory, token } => {
-map.admission.join(*node, record, *directory, token, &self.nodes, now)?;
-map.admit(*node, record)?;
-}
+                map.admission.join(*node, record, *directory, token, &self.nodes, now)?;
+                map.admit(*node, record)?;
+            }
             AdminCommand::Invite { node, digest, ttl_ms, renew, ca } => {
                 let invitation = Invitation::new(digest, now.0.saturating_add(*ttl_ms), ca);
                 map.admission.invite(*node, invitation, *renew, &self.nodes, self.cluster_version, now)?;
@@ -130,7 +130,9 @@ map.admit(*node, record)?;
             AdminCommand::ConstrainRegions { namespace, regions } => map.constrain_regions(namespace, regions)?,
             AdminCommand::Lose { nodes, inherited, emptied } => map.lose(nodes, inherited, emptied)?,
             AdminCommand::Pause => map.placement_paused = true,
-            AdminCommand::Backup { change } => map.backups.change(change, &self.namespaces, self.cluster_version, now)?,
+            AdminCommand::Backup { change } => {
+                map.backups.change(change, &self.namespaces, self.cluster_version, now)?
+            }
             AdminCommand::PauseBackups => map.backups.pause(&mut map.paused_schedule)?,
             AdminCommand::Resume => map.placement_paused = false,
             AdminCommand::Scale { policy } => {
@@ -260,7 +262,6 @@ map.admit(*node, record)?;
         wanted.for_each(|n| n.replication_factor = replicas);
         self.topology().check_site_places(named)
     }
-
 }
 
 /// Whether `Replicate` or `ConstrainRegions` with this name applies to a namespace. For them `coordination` means all etcd
@@ -272,4 +273,3 @@ fn is_meant(namespace: &NamespaceRecord, name: &str) -> bool {
 fn record(shards: &mut Shards, shard: u32) -> Result<&mut ShardRecord, Refusal> {
     shards.get_mut(&shard).ok_or(Refusal::NoShard(shard))
 }
-

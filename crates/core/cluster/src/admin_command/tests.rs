@@ -1,5 +1,5 @@
-use crate::ClusterMap;
 use super::*;
+use crate::ClusterMap;
 use crate::testing::{map, node};
 
 #[test]

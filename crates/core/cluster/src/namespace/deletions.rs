@@ -3,8 +3,8 @@
 //!
 //! Invariant: [`Deletions::last`] is never earlier than the deletion itself. Where that is forgotten, it is later.
 
-use crate::map::ClusterMap;
 use super::{Namespaces, named};
+use crate::map::ClusterMap;
 use crate::version::{ClusterVersion, Feature};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};

@@ -18,14 +18,14 @@ use crate::map::{ClusterMap, SHARDS_DEFAULT, ShardRecord, Shards, even_slots};
 use crate::quota::Resource;
 use crate::version::Feature;
 use command::Consistency;
-pub use deletions::{Deletion, Deletions};
 pub(crate) use deletions::Past;
+pub use deletions::{Deletion, Deletions};
 use ports::Ports;
 pub(crate) use resize::resize_step;
-pub(crate) use sites::{check_sites, site_of, sites_of};
 pub use resize::{Resize, SINGLE_SHARDS_MAX};
 use serde::{Deserialize, Serialize};
 pub use sites::{SITES_MAX, Site, SiteChange, SiteState, Sites};
+pub(crate) use sites::{check_sites, site_of, sites_of};
 pub(crate) use spread::Spread;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -355,7 +355,6 @@ impl ClusterMap {
             self.shards.entry(id).and_modify(|shard| shard.namespace = id);
         }
     }
-
 }
 
 /// The namespace that users know by this name.

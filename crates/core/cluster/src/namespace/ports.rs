@@ -57,12 +57,10 @@ pub(super) fn assign_offsets(offsets: &mut BTreeMap<u64, u16>, nodes: &Nodes, na
         return offsets.clear();
     }
     offsets.retain(|node, _| nodes.contains_key(node));
-    let newcomers: Vec<u64> =
-        nodes.keys().copied().filter(|node| !offsets.contains_key(node)).collect();
+    let newcomers: Vec<u64> = nodes.keys().copied().filter(|node| !offsets.contains_key(node)).collect();
     for node in newcomers {
         let neighbours = offsets.iter().filter(|(other, _)| host(nodes, **other) == host(nodes, node));
         let taken: BTreeSet<u16> = neighbours.map(|(_, offset)| *offset).collect();
         offsets.extend((0..u16::MAX).find(|offset| !taken.contains(offset)).map(|offset| (node, offset)));
     }
 }
-

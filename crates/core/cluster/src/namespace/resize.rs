@@ -76,7 +76,6 @@ impl ClusterMap {
             .and_modify(|record| (record.resize, record.initial_shards) = (Some(Resize { first_slots }), count));
         Ok(())
     }
-
 }
 
 fn is_trading_slots(shards: &Shards, namespace: NamespaceId) -> bool {
@@ -90,15 +89,15 @@ pub(crate) fn resize_step(namespaces: &Namespaces, shards: &Shards, namespace: N
         return None;
     }
     let own = Vec::from_iter(serving(shards, namespace).map(|(id, shard)| (id.0, shard.slots)));
-    let missing =
-        |slots: SlotRange| Vec::from_iter(resize.first_slots.range(slots.start + 1..slots.end + 1).copied());
+    let missing = |slots: SlotRange| Vec::from_iter(resize.first_slots.range(slots.start + 1..slots.end + 1).copied());
     // Halving copies each key the fewest times.
     let split = |(shard, slots): &(u32, SlotRange)| {
         let missing = missing(*slots);
         missing.get(missing.len() / 2).map(|at| AdminCommand::Split { shard: *shard, at: Some(*at) })
     };
     let surplus = own.iter().filter(|(_, slots)| !resize.first_slots.contains(&slots.start));
-    let Some(merged) = surplus.min_by_key(|(_, slots)| slots.start).filter(|_| sites_of(namespaces, namespace).is_none())
+    let Some(merged) =
+        surplus.min_by_key(|(_, slots)| slots.start).filter(|_| sites_of(namespaces, namespace).is_none())
     else {
         return split(own.iter().max_by_key(|(_, slots)| missing(*slots).len())?);
     };

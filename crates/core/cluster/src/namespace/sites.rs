@@ -252,15 +252,22 @@ impl ClusterMap {
             }
             SiteChange::Remove { namespace, site, force } => {
                 let parent = self.available(namespace)?;
-remove_site(&mut self.namespaces, &mut self.shards, parent, site, *force)?
+                remove_site(&mut self.namespaces, &mut self.shards, parent, site, *force)?
             }
             SiteChange::Done(shard, state) => {
-                if let Some(id) = namespace_of(*shard).filter(|id| self.site(*id).is_some_and(|site| site.state == *state)) {
-                    sites_mut(&mut self.namespaces, id).members.entry(id).and_modify(|site| _ = site.done.insert(*shard));
+                if let Some(id) =
+                    namespace_of(*shard).filter(|id| self.site(*id).is_some_and(|site| site.state == *state))
+                {
+                    sites_mut(&mut self.namespaces, id)
+                        .members
+                        .entry(id)
+                        .and_modify(|site| _ = site.done.insert(*shard));
                 }
             }
             SiteChange::RolledBack(shard, version) => {
-                if let Some(id) = namespace_of(*shard).filter(|id| self.sites(*id).is_some_and(|s| s.version == *version)) {
+                if let Some(id) =
+                    namespace_of(*shard).filter(|id| self.sites(*id).is_some_and(|s| s.version == *version))
+                {
                     self.replace_site(id);
                 }
             }
@@ -303,7 +310,9 @@ remove_site(&mut self.namespaces, &mut self.shards, parent, site, *force)?
     /// Gives each site its parent's policy, and each list that differs from the one `before` a new version.
     pub(super) fn settle_sites(&mut self, before: &ClusterMap) {
         let changing = self.namespaces.keys().filter(|id| self.site(**id).is_some_and(|site| !site.done.is_empty()));
-        Vec::from_iter(changing.copied()).into_iter().for_each(|id| complete_state(&mut self.namespaces, &mut self.shards, id));
+        Vec::from_iter(changing.copied())
+            .into_iter()
+            .for_each(|id| complete_state(&mut self.namespaces, &mut self.shards, id));
         let parents =
             self.namespaces.iter().filter_map(|(id, record)| Some((*id, record.sites.clone()?, record.clone())));
         for (parent, sites, policy) in Vec::from_iter(parents) {
@@ -317,18 +326,20 @@ remove_site(&mut self.namespaces, &mut self.shards, parent, site, *force)?
             }
         }
     }
-
 }
 
 impl Topology<'_> {
     /// Refuses a replication factor or a residency rule that a site cannot follow.
     pub(crate) fn check_site_places(self, id: NamespaceId) -> Result<(), Refusal> {
-        sites_of(self.namespaces, id).into_iter().flat_map(Sites::attached).try_for_each(|(_, site)| self.check_place(id, &site.name))
+        sites_of(self.namespaces, id)
+            .into_iter()
+            .flat_map(Sites::attached)
+            .try_for_each(|(_, site)| self.check_place(id, &site.name))
     }
 
     /// Refuses a region or zone that cannot hold a site of the namespace.
     pub(crate) fn check_place(self, id: NamespaceId, name: &str) -> Result<(), Refusal> {
-        let (record, site) = (self.namespaces[&id], Site::new(name, SiteState::Joining));
+        let (record, site) = (&self.namespaces[&id], Site::new(name, SiteState::Joining));
         let inside = Vec::from_iter(self.staying().filter(|node| site.contains(&self.nodes[node])));
         if inside.is_empty() || name.is_empty() {
             let places = self.nodes.values().flat_map(|node| [node.region.as_str(), node.zone.as_str()]);
@@ -370,7 +381,13 @@ fn sites_mut(namespaces: &mut Namespaces, id: NamespaceId) -> &mut Sites {
     namespaces.get_mut(&parent).and_then(|record| record.sites.as_mut()).expect("the caller has found the sites")
 }
 
-fn remove_site(namespaces: &mut Namespaces, shards: &mut Shards, parent: NamespaceId, name: &str, force: bool) -> Result<(), Refusal> {
+fn remove_site(
+    namespaces: &mut Namespaces,
+    shards: &mut Shards,
+    parent: NamespaceId,
+    name: &str,
+    force: bool,
+) -> Result<(), Refusal> {
     let sites = sites_mut(namespaces, parent);
     let Some(id) = sites.find(name) else {
         return refuse(format!("the namespace has no site {name:?}; its sites are {}", sites.names().join(", ")));
@@ -379,9 +396,7 @@ fn remove_site(namespaces: &mut Namespaces, shards: &mut Shards, parent: Namespa
         return refuse(format!("{name:?} is the only site that serves the namespace"));
     }
     match sites.members.get_mut(&id).filter(|_| !force) {
-        Some(site) if matches!(site.state, SiteState::Serving | SiteState::Leaving) => {
-            site.state = SiteState::Leaving
-        }
+        Some(site) if matches!(site.state, SiteState::Serving | SiteState::Leaving) => site.state = SiteState::Leaving,
         _ => delete_site(namespaces, shards, id),
     }
     Ok(())
@@ -413,7 +428,8 @@ pub(crate) fn check_sites(namespaces: &Namespaces, shards: &Shards) {
         for site in sites.members.keys() {
             assert!(*site < sites.version, "site {site} is newer than its list");
             assert!(
-                namespaces.get(site).and_then(|record| record.parent).unwrap_or(*site) == *id && serving(shards, *site).next().is_some(),
+                namespaces.get(site).and_then(|record| record.parent).unwrap_or(*site) == *id
+                    && serving(shards, *site).next().is_some(),
                 "site {site} has no shard"
             );
         }

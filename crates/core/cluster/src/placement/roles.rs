@@ -22,13 +22,17 @@ impl Planner<'_> {
         let map = self.map;
         let reason =
             |from: u64, to: u64| format!("node {from} has the role {}; node {to} takes its replica", map.role(from));
-        if let Some(from) = shard.replicas.iter().copied().find(|node| !map.topology().role_allows(*node, shard.namespace)) {
+        if let Some(from) =
+            shard.replicas.iter().copied().find(|node| !map.topology().role_allows(*node, shard.namespace))
+        {
             return self.replace(id, shard, from, |to| reason(from, to));
         }
-        let mut substitutes = shard.replicas.iter().copied().filter(|node| map.topology().is_substitute(*node, shard.namespace));
+        let mut substitutes =
+            shard.replicas.iter().copied().filter(|node| map.topology().is_substitute(*node, shard.namespace));
         let (from, to) = substitutes.find_map(|from| {
             let others: Vec<u64> = shard.replicas.iter().copied().filter(|node| *node != from).collect();
-            let to = self.best(shard.namespace, &others).filter(|to| !map.topology().is_substitute(*to, shard.namespace))?;
+            let to =
+                self.best(shard.namespace, &others).filter(|to| !map.topology().is_substitute(*to, shard.namespace))?;
             (self.conflicts(to, &others) <= self.conflicts(from, &others)).then_some((from, to))
         })?;
         Some(self.step(id, shard, swapped(shard, from, to), reason(from, to)))

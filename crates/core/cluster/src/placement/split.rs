@@ -3,10 +3,10 @@
 //! Splitting converges. No split is undone while it is needed, and each leaves at most three quarters in either shard. A
 //! measurement holds only for the slots that it covered, so both halves are measured again before either is split.
 
-use crate::namespace::resize_step;
 use super::{Planner, Rules, Step};
 use crate::admin_command::AdminCommand;
 use crate::map::{ClusterMap, ShardRecord};
+use crate::namespace::resize_step;
 use crate::version::Feature;
 use crate::{SlotRange, map::SlotRangeForm};
 use serde::{Deserialize, Serialize};

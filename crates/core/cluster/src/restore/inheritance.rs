@@ -5,7 +5,9 @@
 use crate::admin_command::Refusal;
 use crate::map::ClusterMap;
 use crate::namespace::{Deletions, Layout, NamespaceRecord, Namespaces};
-use crate::{Admission, AlertChange, AlertPolicy, Backups, Invitation, LegalHold, PausedSchedule, PrivacyPolicy, Quotas};
+use crate::{
+    Admission, AlertChange, AlertPolicy, Backups, Invitation, LegalHold, PausedSchedule, PrivacyPolicy, Quotas,
+};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use stdx::WallMs;
@@ -124,8 +126,29 @@ pub(super) struct ClusterSettings<'a> {
 
 impl ClusterSettings<'_> {
     pub(super) fn of(map: &mut ClusterMap) -> ClusterSettings<'_> {
-        let ClusterMap { namespaces, backups, quotas, alerts, privacy, deletions, admission, paused_schedule, restored_from, .. } = map;
-        ClusterSettings { namespaces, backups, quotas, alerts, privacy, deletions, admission, paused_schedule, restored_from }
+        let ClusterMap {
+            namespaces,
+            backups,
+            quotas,
+            alerts,
+            privacy,
+            deletions,
+            admission,
+            paused_schedule,
+            restored_from,
+            ..
+        } = map;
+        ClusterSettings {
+            namespaces,
+            backups,
+            quotas,
+            alerts,
+            privacy,
+            deletions,
+            admission,
+            paused_schedule,
+            restored_from,
+        }
     }
 
     /// Returns why settings were left out. None is a reason to give up the data.
@@ -180,6 +203,9 @@ mod tests {
         ClusterSettings::of(&mut second).inherit(&Inheritance::default().with_users(&first, WallMs(10)), WallMs(11));
         ClusterSettings::of(&mut third).inherit(&Inheritance::default().with_users(&second, WallMs(20)), WallMs(21));
         assert_eq!([10, 11].map(|ms| Ancestry::of(&third).includes(first.backups.source, WallMs(ms))), [true, false]);
-        assert!(Ancestry::of(&first).includes(first.backups.source, WallMs(99)) && !Ancestry::of(&first).includes(second.backups.source, WallMs(1)));
+        assert!(
+            Ancestry::of(&first).includes(first.backups.source, WallMs(99))
+                && !Ancestry::of(&first).includes(second.backups.source, WallMs(1))
+        );
     }
 }

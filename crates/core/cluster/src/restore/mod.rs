@@ -16,8 +16,8 @@ mod standby;
 mod tests;
 
 pub use message::{CheckpointStep, RestoreMessage, RestoreStep, UserImport};
-pub(crate) use standby::{check_standby, is_scratch};
 pub use standby::{Arrangement, Follower, RestorePurpose, Standby, StandbyChange};
+pub(crate) use standby::{check_standby, is_scratch};
 
 use crate::Feature;
 use crate::admin_command::{AdminCommand, Refusal};
@@ -31,8 +31,8 @@ use crate::scaling::Policy;
 use crate::{SLOT_COUNT, SlotRange};
 use inheritance::ClusterSettings;
 use privacy::Rules;
-use settings::fit_privacy;
 use serde::{Deserialize, Serialize};
+use settings::fit_privacy;
 use std::collections::{BTreeMap, BTreeSet};
 use stdx::{ShardId, WallMs};
 
@@ -235,7 +235,15 @@ impl ClusterMap {
             let (namespace, settings) = self.add_hidden_shards(id, wanted, &mut notes)?;
             namespaces.insert(namespace, settings);
             if let Some(rules) = &wanted.privacy {
-                let policy = fit_privacy(&self.privacy, self.cluster_version, namespace, &self.namespaces[&namespace].name, rules, now, &mut notes)?;
+                let policy = fit_privacy(
+                    &self.privacy,
+                    self.cluster_version,
+                    namespace,
+                    &self.namespaces[&namespace].name,
+                    rules,
+                    now,
+                    &mut notes,
+                )?;
                 // A hidden namespace has its rules at once, so that a running backup seals what is loaded.
                 if self.namespaces[&namespace].hidden {
                     self.privacy = policy;
@@ -266,7 +274,8 @@ impl ClusterMap {
         notes: &mut Vec<String>,
     ) -> Result<(NamespaceId, NamespaceSettings), Refusal> {
         let ranges = wanted.slot_ranges()?;
-        if wanted.layout == Layout::Colocated && ranges.len() > 1 && !self.cluster_version.allows(Feature::Transactions) {
+        if wanted.layout == Layout::Colocated && ranges.len() > 1 && !self.cluster_version.allows(Feature::Transactions)
+        {
             return Err(Refusal::NotYet(Feature::Transactions));
         }
         if self.shards.len() + ranges.len() > CLUSTER_SHARDS_MAX {

@@ -4,8 +4,8 @@
 
 use super::{NamespacePlan, Policies};
 use crate::admin_command::{REPLICAS_MAX, Refusal};
-use crate::topology::Topology;
 use crate::namespace::{Layout, NamespaceId, NamespaceRecord, NamespaceSettings, Sites, sites_of};
+use crate::topology::Topology;
 use crate::{ClusterVersion, Feature, PrivacyPolicy};
 use privacy::Rules;
 use stdx::WallMs;
@@ -21,7 +21,8 @@ impl NamespacePlan {
     ) -> NamespaceSettings {
         let (record, backup) = (&topology.namespaces[&id], &self.settings);
         let mut note = |text: String| notes.push(format!("namespace {}: {text}", record.name));
-        let in_regions = |node: &u64| backup.regions.iter().flatten().any(|region| *region == topology.nodes[node].region);
+        let in_regions =
+            |node: &u64| backup.regions.iter().flatten().any(|region| *region == topology.nodes[node].region);
         let mut regions = backup.regions.clone().filter(|regions| !regions.is_empty() && record.regions.is_empty());
         if let Some(absent) = regions.take_if(|_| !topology.holders(id).any(|node| in_regions(&node))) {
             let absent = Vec::from_iter(absent).join(", ");
@@ -111,9 +112,7 @@ pub(super) fn fit_privacy(
     policy.adopt(id, rules, now).map_err(Refusal::PrivacyPolicy)?;
     let adopted = policy.rules_of(id).subjects;
     for pattern in rules.subjects.iter().filter(|pattern| !adopted.contains(pattern)) {
-        notes.push(format!(
-            "namespace {name}: the privacy rule {pattern:?} is left out, because it overlaps another"
-        ));
+        notes.push(format!("namespace {name}: the privacy rule {pattern:?} is left out, because it overlaps another"));
     }
     Ok(policy)
 }
@@ -121,7 +120,13 @@ pub(super) fn fit_privacy(
 impl Policies {
     /// The part of a backup's policies that a cluster with the policies `own` can follow. `exists` says whether a namespace or
     /// keyspace will have a name.
-    pub(super) fn fit(&self, own: &Policies, largest_factor: usize, exists: impl Fn(&str) -> bool, notes: &mut Vec<String>) -> Policies {
+    pub(super) fn fit(
+        &self,
+        own: &Policies,
+        largest_factor: usize,
+        exists: impl Fn(&str) -> bool,
+        notes: &mut Vec<String>,
+    ) -> Policies {
         let mut scaling = self.scaling.filter(|_| own.scaling.is_none());
         let errors = scaling.map(|policy| policy.errors(largest_factor)).unwrap_or_default();
         if !errors.is_empty() {

@@ -4,8 +4,8 @@
 //! epoch than the one before, whose requests are then refused.
 
 use super::{RestorePlan, RestoreRecord, Restores};
-use crate::backup::Backups;
 use crate::admin_command::Refusal;
+use crate::backup::Backups;
 use crate::map::ClusterMap;
 use crate::namespace::NamespaceId;
 use serde::{Deserialize, Serialize};

@@ -108,7 +108,10 @@ fn placement_converges_for_any_mix_of_roles_and_zones() {
         map.nodes.values_mut().for_each(|node| node.zone = ["", "a", "b", "c"][rng.below(4) as usize].into());
         settle(&mut map, &BTreeMap::new());
         for shard in map.shards.values() {
-            assert!(shard.replicas.iter().all(|node| map.topology().may_hold(*node, shard.namespace)), "{roles:?}: {shard:?}");
+            assert!(
+                shard.replicas.iter().all(|node| map.topology().may_hold(*node, shard.namespace)),
+                "{roles:?}: {shard:?}"
+            );
         }
     }
 }

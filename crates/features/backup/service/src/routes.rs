@@ -57,7 +57,8 @@ fn describe(backups: &Backups, id: u32, job: &cluster::BackupJob) -> BackupJob {
     let is_stale = report.as_ref().is_some_and(|(_, age)| *age > REPORT_AGE_MAX);
     let progress = report.map(|(progress, _)| progress).unwrap_or_default();
     let map = node.shared.table().map.clone();
-    let schedule = spec.schedule.filter(|_| job.end.is_none() && map.cluster_version.allows(Feature::ProofsAndMergedArchives));
+    let schedule =
+        spec.schedule.filter(|_| job.end.is_none() && map.cluster_version.allows(Feature::ProofsAndMergedArchives));
     let grace = map.backups.grace.get(&id).map(|grace| grace.until_ms).filter(|until| host::clock::wall().0 < *until);
     let mut described = BackupJob {
         id,

@@ -39,9 +39,9 @@ pub async fn create(node: &Node, request: &CreateToken) -> Result<JoinToken, Tok
         return Err(local(ErrorCode::Conflict, &why));
     }
     let first = request.node.unwrap_or_else(|| {
-let table = node.shared.table();
-table.map.admission.next_node(&table.map.nodes, clock::wall())
-});
+        let table = node.shared.table();
+        table.map.admission.next_node(&table.map.nodes, clock::wall())
+    });
     let mut number = first;
     loop {
         let token = Token::new(number, &node.config.cluster, secret);

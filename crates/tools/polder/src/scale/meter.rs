@@ -82,7 +82,11 @@ impl Meter {
         let answers = call_all(client, map, ask);
         self.readings.retain(|id, _| map.nodes.contains_key(id));
         let dead = dead(client, map, &answers);
-        let mut fleet = Fleet { spare: map.topology().first_to_leave(), replicas: map.topology().largest_factor(), ..Fleet::default() };
+        let mut fleet = Fleet {
+            spare: map.topology().first_to_leave(),
+            replicas: map.topology().largest_factor(),
+            ..Fleet::default()
+        };
         for (id, answer) in answers {
             let load = self.add(id, answer);
             if !map.role(id).holds_data() {

@@ -43,7 +43,10 @@ async fn current_map(node: &Node) -> Result<Arc<ClusterMap>, Error> {
 
 /// Fails unless the cluster version has previews, and erasures and holds in single namespaces.
 fn check_scopes(map: &ClusterMap) -> Result<(), Error> {
-    map.cluster_version.allows(Feature::PrivacyScopes).then_some(()).ok_or((&Refusal::NotYet(Feature::PrivacyScopes)).into())
+    map.cluster_version
+        .allows(Feature::PrivacyScopes)
+        .then_some(())
+        .ok_or((&Refusal::NotYet(Feature::PrivacyScopes)).into())
 }
 
 /// The namespace to which a request about a subject is limited. It exists, and the request's audit record names it.

@@ -14,7 +14,9 @@ use std::sync::Arc;
 
 pub async fn report(node: &Arc<Node>, scope: &Scope) -> Result<PrivacyReport, Error> {
     let (map, cluster) = (current_map(node).await?, Shards(node));
-    let targets = Vec::from_iter(map.privacy.targets(&map.namespaces, &map.shards).into_iter().filter(|target| scope.has(&target.namespace)));
+    let targets = Vec::from_iter(
+        map.privacy.targets(&map.namespaces, &map.shards).into_iter().filter(|target| scope.has(&target.namespace)),
+    );
     let mut answers = BTreeMap::<&str, Vec<_>>::new();
     for some in targets.chunks(shards::CONCURRENT_SHARDS) {
         let asked = Vec::from_iter(some.iter().map(|target| shards::ask(&cluster, target, "", Action::Status)));

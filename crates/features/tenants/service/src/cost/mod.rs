@@ -147,7 +147,8 @@ impl Costs {
         let month = month.unwrap_or_else(|| Month::of(clock::wall()));
         let map = self.node.shared.table().map.clone();
         let managed = scope.tenant().into_iter().flat_map(|tenant| &tenant.namespaces);
-        let deletions = BTreeMap::from_iter(managed.map(|name| (name.clone(), map.deletions.last(name, &map.namespaces).time_ms)));
+        let deletions =
+            BTreeMap::from_iter(managed.map(|name| (name.clone(), map.deletions.last(name, &map.namespaces).time_ms)));
         let mut report = self.store().await?.report(month, &deletions).await.map_err(failure)?;
         if !scope.is_cluster() {
             report.retain_namespaces(|name| scope.has(name));
