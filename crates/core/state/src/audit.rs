@@ -3,13 +3,13 @@
 use crate::env::Env;
 use crate::proposal::{Evaluated, LeaderContext, ProposalBuilder};
 use crate::records::Kind;
-use crate::txn::Txn;
+use crate::staging::Staging;
 use bytes::Bytes;
 use command::Reply;
 use storage::{EngineError, Visit};
 
 /// The audit records as proposed so far. Keys are given without their kind.
-pub struct AuditRecords<'t, 'a>(&'t mut Txn<'a>);
+pub struct AuditRecords<'t, 'a>(&'t mut Staging<'a>);
 
 fn with_kind(key: &[u8]) -> Vec<u8> {
     [&[Kind::Audit as u8], key].concat()
@@ -52,6 +52,6 @@ impl ProposalBuilder {
         env: Env,
         work: impl FnOnce(AuditRecords<'_, '_>) -> Result<Reply, EngineError>,
     ) -> Result<Evaluated, EngineError> {
-        self.run(on, env, |ctx| Ok(work(AuditRecords(ctx.txn()?))?))
+        self.run(on, env, |ctx| Ok(work(AuditRecords(ctx.staging()?))?))
     }
 }

@@ -71,7 +71,7 @@ impl ProposalBuilder {
 
 fn step(ctx: &mut Ctx<'_>, bytes: usize) -> Outcome<()> {
     let is_counted = ctx.counts_by_slot()?;
-    let numbers = &mut ctx.txn()?.overlay.numbers;
+    let numbers = &mut ctx.staging()?.overlay.numbers;
     if numbers.conversion.is_none() && !is_counted {
         numbers.counts.retain(|(_, slot), _| slot.is_none());
     }
@@ -89,7 +89,7 @@ fn step(ctx: &mut Ctx<'_>, bytes: usize) -> Outcome<()> {
     })?;
     let effects_before = ctx.effects_bytes();
     for (key, value) in page {
-        ctx.txn()?.overlay.numbers.conversion = Some(key.clone());
+        ctx.staging()?.overlay.numbers.conversion = Some(key.clone());
         if ctx.effects_bytes() > effects_before + bytes {
             return Ok(());
         }
@@ -97,17 +97,17 @@ fn step(ctx: &mut Ctx<'_>, bytes: usize) -> Outcome<()> {
         if let Some(home) = record.home()?.filter(|home| home.slot != name.slot())
             && let Some(unfinished) = relocation::step(ctx, (&name, &record, home), begun.take(), bytes)?
         {
-            ctx.txn()?.overlay.numbers.relocation = Some(unfinished);
+            ctx.staging()?.overlay.numbers.relocation = Some(unfinished);
             return Ok(());
         }
         if !is_counted {
-            ctx.txn()?.adjust_unlogged(name.keyspace(), Some(name.slot()), 1);
+            ctx.staging()?.adjust_unlogged(name.keyspace(), Some(name.slot()), 1);
         }
     }
-    let txn = ctx.txn()?;
-    txn.overlay.numbers.conversion = Some(next);
-    if txn.overlay.is_converted() && !is_counted {
-        txn.start_counting_by_slot()?;
+    let staging = ctx.staging()?;
+    staging.overlay.numbers.conversion = Some(next);
+    if staging.overlay.is_converted() && !is_counted {
+        staging.start_counting_by_slot()?;
     }
     Ok(())
 }

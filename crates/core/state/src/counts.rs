@@ -8,7 +8,7 @@ use crate::ctx::{Access, Ctx};
 use crate::env::Layout;
 use crate::records::{self, Kind, Name};
 use crate::reply::Outcome;
-use crate::txn::{Txn, decode_number};
+use crate::staging::{Staging, decode_number};
 use bytes::Bytes;
 use command::{Slot, SlotRange};
 use std::collections::BTreeMap;
@@ -21,11 +21,11 @@ impl Ctx<'_> {
         Ok(match &mut self.access {
             _ if self.env.layout == Layout::Sharded => true,
             Access::Read { directory, .. } => directory.counts_by_slot(),
-            Access::Write(txn) => match txn.overlay.numbers.counts_by_slot {
+            Access::Write(staging) => match staging.overlay.numbers.counts_by_slot {
                 Some(known) => known,
                 None => {
-                    let known = conversion::counts_by_slot(txn)?;
-                    *txn.overlay.numbers.counts_by_slot.insert(known)
+                    let known = conversion::counts_by_slot(staging)?;
+                    *staging.overlay.numbers.counts_by_slot.insert(known)
                 }
             },
         })
@@ -35,21 +35,21 @@ impl Ctx<'_> {
     pub(crate) fn count_change(&mut self, name: &Name, by: i64) -> Outcome<()> {
         let (keyspace, slot) = (name.keyspace(), Some(name.slot()));
         let (is_by_slot, is_partial) = (self.counts_by_slot()?, self.env.is_partial());
-        let txn = self.txn()?;
+        let staging = self.staging()?;
         if !is_by_slot && !is_partial {
-            txn.adjust(keyspace, None, by)?;
-            if txn.overlay.numbers.conversion.as_ref().is_some_and(|position| name.record() < position) {
-                txn.adjust_unlogged(keyspace, slot, by);
+            staging.adjust(keyspace, None, by)?;
+            if staging.overlay.numbers.conversion.as_ref().is_some_and(|position| name.record() < position) {
+                staging.adjust_unlogged(keyspace, slot, by);
             }
             return Ok(());
         }
         if !is_by_slot {
             // The shard was created as one of several, and this is its first key.
-            txn.start_counting_by_slot()?;
+            staging.start_counting_by_slot()?;
         }
-        txn.adjust(keyspace, slot, by)?;
-        if txn.overlay.numbers.counts.contains_key(&(keyspace, None)) {
-            txn.adjust_unlogged(keyspace, None, by);
+        staging.adjust(keyspace, slot, by)?;
+        if staging.overlay.numbers.counts.contains_key(&(keyspace, None)) {
+            staging.adjust_unlogged(keyspace, None, by);
         }
         Ok(())
     }
@@ -57,14 +57,15 @@ impl Ctx<'_> {
     /// How many keys a database holds, expired ones that were not removed yet included.
     pub(crate) fn count_keys(&mut self, db: u16) -> Outcome<u64> {
         let keyspace = self.keyspace(db)?;
-        let has_total =
-            matches!(&self.access, Access::Write(txn) if txn.overlay.numbers.counts.contains_key(&(keyspace, None)));
+        let has_total = matches!(&self.access, Access::Write(staging) if staging.overlay.numbers.counts.contains_key(&(keyspace, None)));
         if has_total || !self.counts_by_slot()? {
             return self.count(keyspace, None);
         }
         let held = self.held()?.unwrap_or(SlotRange::ALL);
         let known: BTreeMap<u16, u64> = match &self.access {
-            Access::Write(txn) => txn.known_counts(keyspace).filter(|(slot, _)| held.contains(Slot(*slot))).collect(),
+            Access::Write(staging) => {
+                staging.known_counts(keyspace).filter(|(slot, _)| held.contains(Slot(*slot))).collect()
+            }
             Access::Read { .. } => BTreeMap::new(),
         };
         let ((start, end), mut total) = (records::slots_range(Kind::Count, keyspace, held), known.values().sum());
@@ -74,9 +75,9 @@ impl Ctx<'_> {
             }
             Ok(ControlFlow::Continue(()))
         })?;
-        let Access::Write(txn) = &mut self.access else { return Ok(total) };
+        let Access::Write(staging) = &mut self.access else { return Ok(total) };
         if self.env.layout == Layout::Colocated {
-            txn.overlay.set_count((keyspace, None), total);
+            staging.overlay.set_count((keyspace, None), total);
         }
         Ok(total)
     }
@@ -90,7 +91,7 @@ impl Ctx<'_> {
     /// How many keys a keyspace, or one slot of it, holds.
     pub(crate) fn count(&mut self, keyspace: u32, slot: Option<u16>) -> Outcome<u64> {
         Ok(match &mut self.access {
-            Access::Write(txn) => txn.count(keyspace, slot)?,
+            Access::Write(staging) => staging.count(keyspace, slot)?,
             Access::Read { view, .. } => {
                 view.get(&records::count_key(keyspace, slot))?.map_or(Ok(0), |v| decode_number(&v))?
             }
@@ -98,7 +99,7 @@ impl Ctx<'_> {
     }
 }
 
-impl Txn<'_> {
+impl Staging<'_> {
     /// How many keys a keyspace, or one slot of it, holds.
     pub(crate) fn count(&mut self, keyspace: u32, slot: Option<u16>) -> Result<u64, EngineError> {
         self.observe_all();

@@ -11,8 +11,8 @@ use crate::reply::{Outcome, WRONG_TYPE, fail, fail_with};
 use crate::scripting::{Deadline, Scripts};
 use crate::sites::Journal;
 use crate::split;
+use crate::staging::Staging;
 use crate::subjects::retention;
-use crate::txn::Txn;
 use crate::wait::Wait;
 use bytes::Bytes;
 use command::SlotRange;
@@ -62,7 +62,7 @@ pub(crate) enum Access<'a> {
     /// Applied state only.
     Read { view: &'a dyn View, directory: &'a Directory },
     /// A leader's applied state plus all proposed effects.
-    Write(Txn<'a>),
+    Write(Staging<'a>),
 }
 
 impl<'a> Ctx<'a> {
@@ -90,21 +90,21 @@ impl<'a> Ctx<'a> {
         self.deadline.as_ref().map_or(Ok(()), Deadline::count_record)?;
         match &self.access {
             Access::Read { view, .. } => view.get(key),
-            Access::Write(txn) => txn.get(key),
+            Access::Write(staging) => staging.get(key),
         }
     }
 
     pub(crate) fn scan(&self, start: &[u8], end: &[u8], visit: Visit<'_>) -> Result<(), EngineError> {
         match &self.access {
             Access::Read { view, .. } => view.scan(start, end, visit),
-            Access::Write(txn) => self.until_deadline(visit, |visit| txn.scan(start, end, visit)),
+            Access::Write(staging) => self.until_deadline(visit, |visit| staging.scan(start, end, visit)),
         }
     }
 
     pub(crate) fn scan_reverse(&self, start: &[u8], end: &[u8], visit: Visit<'_>) -> Result<(), EngineError> {
         match &self.access {
             Access::Read { view, .. } => view.scan_reverse(start, end, visit),
-            Access::Write(txn) => self.until_deadline(visit, |visit| txn.scan_reverse(start, end, visit)),
+            Access::Write(staging) => self.until_deadline(visit, |visit| staging.scan_reverse(start, end, visit)),
         }
     }
 
@@ -154,7 +154,7 @@ impl<'a> Ctx<'a> {
     pub(crate) fn effects_bytes(&self) -> usize {
         match &self.access {
             Access::Read { .. } => 0,
-            Access::Write(txn) => txn.draft.size(),
+            Access::Write(staging) => staging.draft.size(),
         }
     }
 
@@ -176,9 +176,9 @@ impl<'a> Ctx<'a> {
     }
 
     /// The writing side. Dispatch never runs a writing command on a reader; if it did, the client would get this error.
-    pub(crate) fn txn(&mut self) -> Outcome<&mut Txn<'a>> {
+    pub(crate) fn staging(&mut self) -> Outcome<&mut Staging<'a>> {
         match &mut self.access {
-            Access::Write(txn) => Ok(txn),
+            Access::Write(staging) => Ok(staging),
             Access::Read { .. } => fail("ERR Polder cannot write on a read-only path"),
         }
     }
@@ -189,7 +189,7 @@ impl Ctx<'_> {
     pub(crate) fn keyspace(&mut self, db: u16) -> Outcome<u32> {
         match &mut self.access {
             Access::Read { directory, .. } => Ok(directory.keyspace(db)),
-            Access::Write(txn) => Ok(txn.keyspace(db)?),
+            Access::Write(staging) => Ok(staging.keyspace(db)?),
         }
     }
 
@@ -198,7 +198,7 @@ impl Ctx<'_> {
         Ok(0..match (&mut self.access, self.env.layout) {
             (_, Layout::Sharded) => 1,
             (Access::Read { directory, .. }, _) => directory.databases(),
-            (Access::Write(txn), _) => txn.keyspaces()?.databases(),
+            (Access::Write(staging), _) => staging.keyspaces()?.databases(),
         })
     }
 
@@ -216,7 +216,7 @@ impl Ctx<'_> {
 
     /// Whether a transaction has locked the key, so that background work must leave it alone.
     pub(crate) fn is_locked(&self, name: &Name) -> bool {
-        matches!(&self.access, Access::Write(txn) if txn.overlay.locks.blocks(name, true))
+        matches!(&self.access, Access::Write(staging) if staging.overlay.locks.blocks(name, true))
     }
 
     /// The slots that the shard owns; `None` means every slot in which it has records. Slots that a split gave away may
@@ -225,7 +225,7 @@ impl Ctx<'_> {
         match (&self.access, self.env.layout) {
             (Access::Read { directory, .. }, _) => Ok(directory.held()),
             (Access::Write(_), Layout::Colocated) => Ok(self.env.is_partial().then_some(self.env.slots)),
-            (Access::Write(txn), Layout::Sharded) => Ok(split::held(txn)?),
+            (Access::Write(staging), Layout::Sharded) => Ok(split::held(staging)?),
         }
     }
 
@@ -269,7 +269,7 @@ impl Ctx<'_> {
 
     /// Counts a keyspace hit or miss.
     pub(crate) fn count_lookup(&self, is_hit: bool) {
-        if !matches!(&self.access, Access::Write(txn) if txn.overlay.repeats_read) {
+        if !matches!(&self.access, Access::Write(staging) if staging.overlay.repeats_read) {
             let counters = &self.accesses().counters;
             if is_hit { &counters.hits } else { &counters.misses }.fetch_add(1, Relaxed);
         }
@@ -293,7 +293,7 @@ impl Ctx<'_> {
 
     /// Like `open`, for a command that does not use the old value: a string's body may be missing. That often spares a disk read.
     pub(crate) fn open_to_replace(&mut self, name: &Name) -> Outcome<Option<Record>> {
-        let value = self.txn()?.get_to_replace(name.record())?;
+        let value = self.staging()?.get_to_replace(name.record())?;
         self.open_value(name, value)
     }
 
@@ -312,7 +312,7 @@ impl Ctx<'_> {
     pub(crate) fn accesses(&self) -> &Accesses {
         match &self.access {
             Access::Read { directory, .. } => directory.accesses(),
-            Access::Write(txn) => &txn.overlay.accesses,
+            Access::Write(staging) => &staging.overlay.accesses,
         }
     }
 
@@ -337,18 +337,18 @@ impl Ctx<'_> {
         if old.is_none() {
             self.note_use(name);
             self.journal.created(name);
-            self.txn()?.register_database(name.db())?;
+            self.staging()?.register_database(name.db())?;
             self.count_change(name, 1)?;
-            let txn = self.txn()?;
-            txn.notify(Event::NEW, name.db(), name.user())?;
-            if let Some(index_key) = txn.matcher()?.index_key(name.record()) {
-                txn.put(index_key, Bytes::new());
+            let staging = self.staging()?;
+            staging.notify(Event::NEW, name.db(), name.user())?;
+            if let Some(index_key) = staging.matcher()?.index_key(name.record()) {
+                staging.put(index_key, Bytes::new());
             }
         }
-        let (txn, mut was_due_ms) = (self.txn()?, old.and_then(|r| r.head.due_ms()));
-        let max_age_ms = txn.matcher()?.max_age_ms(name.user());
+        let (staging, mut was_due_ms) = (self.staging()?, old.and_then(|r| r.head.due_ms()));
+        let max_age_ms = staging.matcher()?.max_age_ms(name.user());
         if max_age_ms.is_some() || old.is_some_and(|old| old.head.cap.is_some()) {
-            let stored = if old.is_some() { stored_head(txn, name)? } else { None };
+            let stored = if old.is_some() { stored_head(staging, name)? } else { None };
             // A merge keeps the deadline that its writer chose.
             head = retention::on_write(head, stored, max_age_ms.filter(|_| !is_merging), now_ms);
             was_due_ms = stored.and_then(|stored| stored.due_ms());
@@ -368,8 +368,8 @@ impl Ctx<'_> {
     ) -> Outcome<()> {
         head.cap = head.cap.filter(|_| self.env.extended_formats);
         self.journal.stored(name);
-        let txn = self.txn()?;
-        index_expiry(txn, name, was_due_ms, head.due_ms());
+        let staging = self.staging()?;
+        index_expiry(staging, name, was_due_ms, head.due_ms());
         // Key and value share one allocation: both live exactly as long as the overlay and the batch need them.
         let key_len = name.record().len();
         let mut buf = Vec::with_capacity(key_len + HEAD_BYTES_MAX + body.iter().map(|b| b.len()).sum::<usize>());
@@ -377,8 +377,8 @@ impl Ctx<'_> {
         records::write_value(&mut buf, head, body);
         let mut key = Bytes::from(buf);
         let value = key.split_off(key_len);
-        txn.put(key, value);
-        txn.touch(name.db(), name.user());
+        staging.put(key, value);
+        staging.touch(name.db(), name.user());
         Ok(())
     }
 
@@ -388,19 +388,19 @@ impl Ctx<'_> {
         key.extend_from_slice(value);
         let mut key = Bytes::from_owner(key);
         let value = key.split_off(key_len);
-        self.txn()?.put(key, value);
+        self.staging()?.put(key, value);
         Ok(())
     }
 
     /// Signals the change of a key when only its sub-records were written.
     pub(crate) fn touch(&mut self, name: &Name) -> Outcome<()> {
-        self.txn()?.touch(name.db(), name.user());
+        self.staging()?.touch(name.db(), name.user());
         Ok(())
     }
 
     /// Emits a keyspace notification.
     pub(crate) fn notify(&mut self, event: Event, name: &Name) -> Outcome<()> {
-        Ok(self.txn()?.notify(event, name.db(), name.user())?)
+        Ok(self.staging()?.notify(event, name.db(), name.user())?)
     }
 
     /// Deletes a key and its sub-records, and emits `del`.
@@ -419,7 +419,7 @@ impl Ctx<'_> {
     /// Removes a key but leaves its sub-records, which another key has taken over.
     pub(crate) fn detach(&mut self, name: &Name, record: &Record) -> Outcome<()> {
         self.erase(name, record)?;
-        self.txn()?.touch(name.db(), name.user());
+        self.staging()?.touch(name.db(), name.user());
         Ok(())
     }
 
@@ -427,7 +427,7 @@ impl Ctx<'_> {
     pub(crate) fn remove_expired(&mut self, name: &Name, record: &Record) -> Outcome<()> {
         self.discard(name, record)?;
         self.erase(name, record)?;
-        self.txn()?.touch_expired(name.db(), name.user());
+        self.staging()?.touch_expired(name.db(), name.user());
         self.accesses().counters.expired.fetch_add(1, Relaxed);
         self.notify(Event::EXPIRED, name)
     }
@@ -435,15 +435,15 @@ impl Ctx<'_> {
     fn erase(&mut self, name: &Name, record: &Record) -> Outcome<()> {
         self.count_change(name, -1)?;
         self.journal.deleted(name);
-        let txn = self.txn()?;
-        let is_retained = txn.matcher()?.max_age_ms(name.user()).is_some();
+        let staging = self.staging()?;
+        let is_retained = staging.matcher()?.max_age_ms(name.user()).is_some();
         let due_ms =
-            if is_retained { stored_head(txn, name)?.and_then(|head| head.due_ms()) } else { record.head.due_ms() };
-        index_expiry(txn, name, due_ms, None);
-        if let Some(index_key) = txn.matcher()?.index_key(name.record()) {
-            txn.delete(index_key);
+            if is_retained { stored_head(staging, name)?.and_then(|head| head.due_ms()) } else { record.head.due_ms() };
+        index_expiry(staging, name, due_ms, None);
+        if let Some(index_key) = staging.matcher()?.index_key(name.record()) {
+            staging.delete(index_key);
         }
-        txn.delete(Bytes::copy_from_slice(name.record()));
+        staging.delete(Bytes::copy_from_slice(name.record()));
         Ok(())
     }
 
@@ -451,7 +451,7 @@ impl Ctx<'_> {
         if let Some(home) = record.home()? {
             eviction::discarded(self, name, record)?;
             let prefix = records::sub_prefix(name.keyspace(), home.slot, home.version);
-            self.txn()?.put_garbage(records::garbage_collection(&prefix));
+            self.staging()?.put_garbage(records::garbage_collection(&prefix));
         }
         Ok(())
     }
@@ -461,25 +461,25 @@ impl Ctx<'_> {
 const HEAD_BYTES_MAX: usize = 25;
 
 /// A key's stored head. A command that writes a key twice does not know that a retention rule has capped it.
-fn stored_head(txn: &Txn<'_>, name: &Name) -> Result<Option<Head>, EngineError> {
-    Ok(txn.get(name.record())?.as_ref().map(Record::decode).transpose()?.map(|record| record.head))
+fn stored_head(staging: &Staging<'_>, name: &Name) -> Result<Option<Head>, EngineError> {
+    Ok(staging.get(name.record())?.as_ref().map(Record::decode).transpose()?.map(|record| record.head))
 }
 
 /// Moves a key's record in the expiry index.
-fn index_expiry(txn: &mut Txn<'_>, name: &Name, old: Option<u64>, fresh: Option<u64>) {
+fn index_expiry(staging: &mut Staging<'_>, name: &Name, old: Option<u64>, fresh: Option<u64>) {
     if old == fresh {
         return;
     }
     if let Some(at) = old {
-        txn.delete(Bytes::copy_from_slice(&name.expiry_key(at)));
+        staging.delete(Bytes::copy_from_slice(&name.expiry_key(at)));
     }
     if let Some(at) = fresh {
         let key = Bytes::copy_from_slice(&name.expiry_key(at));
-        let head = &mut txn.overlay.numbers.expiry_head;
+        let head = &mut staging.overlay.numbers.expiry_head;
         if key < *head {
             *head = key.clone();
         }
-        txn.put(key, Bytes::new());
+        staging.put(key, Bytes::new());
     }
 }
 

@@ -102,7 +102,7 @@ pub(crate) fn run(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
 #[inline]
 pub(crate) fn run_row(ctx: &mut Ctx<'_>, row: &Row, cmd: &Command) -> Outcome {
     let outcome = if cmd.size_bytes() > SHORT_NAME_BYTES { run_large(ctx, row, cmd) } else { (row.run)(ctx, cmd) };
-    if row.writes && outcome.is_ok() && std::mem::take(&mut ctx.txn()?.draft.wrote_sub) {
+    if row.writes && outcome.is_ok() && std::mem::take(&mut ctx.staging()?.draft.wrote_sub) {
         crate::subjects::log_owners(ctx, cmd)?;
     }
     outcome
@@ -121,13 +121,13 @@ fn run_large(ctx: &mut Ctx<'_>, row: &Row, cmd: &Command) -> Outcome {
     if !row.writes || row.led || cmd.size_bytes() < GUARDED_BYTES {
         return (row.run)(ctx, cmd);
     }
-    ctx.txn()?.save();
+    ctx.staging()?.save();
     let outcome = (row.run)(ctx, cmd);
     let fits = ctx.check_entry_size(0);
     if fits.is_ok() {
-        ctx.txn()?.keep()
+        ctx.staging()?.keep()
     } else {
-        ctx.txn()?.undo()
+        ctx.staging()?.undo()
     }
     outcome.and_then(|reply| fits.map(|()| reply))
 }
@@ -144,13 +144,13 @@ pub(crate) fn run_all(ctx: &mut Ctx<'_>, commands: &[Command]) -> Outcome {
     if commands.len() < 2 || !commands.iter().any(|cmd| find(cmd).is_some_and(|row| row.writes)) {
         return run_each(ctx, commands);
     }
-    ctx.txn()?.save();
+    ctx.staging()?.save();
     let outcome = run_each(ctx, commands);
-    let txn = ctx.txn()?;
+    let staging = ctx.staging()?;
     if outcome.is_ok() {
-        txn.keep()
+        staging.keep()
     } else {
-        txn.undo()
+        staging.undo()
     }
     outcome
 }

@@ -43,9 +43,9 @@ mod ctx;
 mod env;
 mod proposal;
 mod read;
+mod staging;
 mod stats;
 mod sweep;
-mod txn;
 mod wait;
 
 mod audit;

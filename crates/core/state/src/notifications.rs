@@ -5,7 +5,7 @@
 //! applied, so uncommitted changes are never announced.
 
 use crate::records::{System, system_key};
-use crate::txn::decode_number;
+use crate::staging::decode_number;
 use bytes::Bytes;
 use storage::{EngineError, View};
 

@@ -46,7 +46,7 @@ impl OpenKey {
 
     /// Allocates the home for the sub-records of a collection that spills.
     pub(crate) fn new_home(&self, ctx: &mut Ctx<'_>) -> Outcome<Home> {
-        Ok(Home { slot: self.name.slot(), version: ctx.txn()?.allocate_version()? })
+        Ok(Home { slot: self.name.slot(), version: ctx.staging()?.allocate_version()? })
     }
 
     /// The head of the new record. It has the old expiry, unless the value is replaced.

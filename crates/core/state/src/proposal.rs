@@ -16,8 +16,8 @@ use crate::records::{Flags, Record, Type};
 use crate::reply::Stop;
 use crate::scripting::Scripts;
 use crate::sites;
+use crate::staging::{Draft, Staging};
 use crate::touched::{ChangedKeys, Touched};
-use crate::txn::{Draft, Txn};
 use crate::wait::Wait;
 use crate::watches::Watches;
 use bytes::Bytes;
@@ -156,11 +156,11 @@ impl ProposalBuilder {
         &mut self,
         on: &mut LeaderContext<'_>,
         env: Env,
-        txn: Transaction<'_>,
+        staging: Transaction<'_>,
     ) -> Result<Evaluated, EngineError> {
         let evaluated = self.run(on, env, |ctx| {
-            eviction::admit_all(ctx, txn.commands)?;
-            dispatch::run_all(ctx, txn.commands)
+            eviction::admit_all(ctx, staging.commands)?;
+            dispatch::run_all(ctx, staging.commands)
         })?;
         Ok(Evaluated { wait: None, ..evaluated })
     }
@@ -176,13 +176,13 @@ impl ProposalBuilder {
         evaluate: impl FnOnce(&mut Self, &mut LeaderContext<'_>) -> Result<Evaluated, EngineError>,
     ) -> Result<Evaluated, EngineError> {
         self.draft.script_adds = false;
-        self.run(on, env, |ctx| ctx.txn().map(Txn::save).map(|()| Reply::Null))?;
+        self.run(on, env, |ctx| ctx.staging().map(Staging::save).map(|()| Reply::Null))?;
         let evaluated = evaluate(self, on)?;
         if self.draft.script_adds {
             let refusal = Reply::Error(Fault::DiskFull.to_string().into());
-            return self.run(on, env, |ctx| ctx.txn().map(Txn::undo).map(|()| refusal));
+            return self.run(on, env, |ctx| ctx.staging().map(Staging::undo).map(|()| refusal));
         }
-        self.run(on, env, |ctx| ctx.txn().map(Txn::keep).map(|()| Reply::Null))?;
+        self.run(on, env, |ctx| ctx.staging().map(Staging::keep).map(|()| Reply::Null))?;
         Ok(evaluated)
     }
 
@@ -218,10 +218,10 @@ impl ProposalBuilder {
                 let record = ctx.get(name.record())?.map(|value| Record::decode(&value)).transpose()?;
                 if record.as_ref().is_some_and(|record| record.head.flags.has(Flags::SPILLED)) {
                     // A pending proposal may have changed only its sub-records.
-                    ctx.txn()?.observe_all();
+                    ctx.staging()?.observe_all();
                 }
                 let expire_ms = record.and_then(|record| record.head.gone_ms());
-                if let Err(refused) = ctx.txn()?.watches.add(session, env.db, key, expire_ms, env.now_ms) {
+                if let Err(refused) = ctx.staging()?.watches.add(session, env.db, key, expire_ms, env.now_ms) {
                     return Ok(Reply::Error(refused.to_string().into()));
                 }
             }
@@ -238,19 +238,19 @@ impl ProposalBuilder {
     /// As `finish`, and also puts or deletes these records, which no command sees.
     #[must_use]
     pub fn finish_with(mut self, on: &mut LeaderContext<'_>, records: Vec<(Bytes, Option<Bytes>)>) -> Batch {
-        let mut txn = self.txn(on);
+        let mut staging = self.staging(on);
         for (key, value) in records {
             match value {
-                Some(value) => txn.put(key, value),
-                None => txn.delete(key),
+                Some(value) => staging.put(key, value),
+                None => staging.delete(key),
             }
         }
-        txn.seal();
-        txn.take_batch()
+        staging.seal();
+        staging.take_batch()
     }
 
-    pub(crate) fn txn<'a>(&'a mut self, on: &'a mut LeaderContext<'_>) -> Txn<'a> {
-        Txn {
+    pub(crate) fn staging<'a>(&'a mut self, on: &'a mut LeaderContext<'_>) -> Staging<'a> {
+        Staging {
             base: on.base,
             overlay: on.overlay,
             watches: on.watches,
@@ -268,7 +268,7 @@ impl ProposalBuilder {
     ) -> Result<Evaluated, EngineError> {
         self.draft.wrote_sub = false;
         let before = self.draft.writes;
-        let mut txn = Txn {
+        let mut staging = Staging {
             base: on.base,
             overlay: on.overlay,
             watches: on.watches,
@@ -277,13 +277,13 @@ impl ProposalBuilder {
             observed: Cell::new(None),
         };
         // Load the budget, so that size accounting covers the first change.
-        let (elsewhere, budget) = (txn.overlay.bytes_elsewhere, txn.budget()?);
+        let (elsewhere, budget) = (staging.overlay.bytes_elsewhere, staging.budget()?);
         if env.is_partial() {
             budget.share_by(env.slots);
             budget.elsewhere = Some(elsewhere);
         }
-        let is_site = txn.is_site(on.rng)?;
-        let mut ctx = Ctx::new(env, on.rng, Access::Write(txn), Some(on.scripts));
+        let is_site = staging.is_site(on.rng)?;
+        let mut ctx = Ctx::new(env, on.rng, Access::Write(staging), Some(on.scripts));
         if is_site {
             ctx.journal = sites::Journal::Recording(Vec::new());
         }
@@ -295,7 +295,7 @@ impl ProposalBuilder {
             return Err(e);
         }
         let observed = match &ctx.access {
-            Access::Write(txn) => txn.observed.get(),
+            Access::Write(staging) => staging.observed.get(),
             Access::Read { .. } => None,
         };
         let unproven = ctx.unproven.get();

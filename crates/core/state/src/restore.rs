@@ -206,15 +206,15 @@ impl ProposalBuilder {
         change_users: impl FnOnce(&mut Users) -> Result<(), String>,
     ) -> Result<Evaluated, EngineError> {
         self.run(on, env, |ctx| {
-            let txn = ctx.txn()?;
-            let users = read_users(txn)?.and_then(|mut users| change_users(&mut users).map(|()| users));
-            let (map, users) = match (change_map(Document::Map.read(txn)?.as_deref()), users) {
+            let staging = ctx.staging()?;
+            let users = read_users(staging)?.and_then(|mut users| change_users(&mut users).map(|()| users));
+            let (map, users) = match (change_map(Document::Map.read(staging)?.as_deref()), users) {
                 (Ok(map), Ok(users)) => (map, users),
                 (Err(line), _) | (_, Err(line)) => return Ok(Reply::Error(line.into())),
             };
-            Document::Users.write(txn, users.encode())?;
+            Document::Users.write(staging, users.encode())?;
             if let Some(map) = map {
-                Document::Map.write(txn, map)?;
+                Document::Map.write(staging, map)?;
             }
             Ok(Reply::OK)
         })

@@ -131,10 +131,10 @@ impl ProposalBuilder {
 
 fn expire_due(ctx: &mut Ctx<'_>, max: usize) -> Outcome<Expired> {
     let end = records::expiry_start(u64::MAX);
-    let start = ctx.txn()?.overlay.numbers.expiry_head.clone();
+    let start = ctx.staging()?.overlay.numbers.expiry_head.clone();
     let start = if start.is_empty() { owned(&records::expiry_start(0)) } else { start };
     let now_ms = ctx.env.now_ms;
-    let now_ms = ctx.txn()?.overlay.expiry_horizon(now_ms);
+    let now_ms = ctx.staging()?.overlay.expiry_horizon(now_ms);
     let mut due: Vec<Bytes> = Vec::new();
     let (mut next, mut taken) = (owned(&end), 0);
     ctx.scan(&start, &end, &mut |key, _| {
@@ -147,9 +147,9 @@ fn expire_due(ctx: &mut Ctx<'_>, max: usize) -> Outcome<Expired> {
         next = Bytes::copy_from_slice(key);
         ControlFlow::Break(())
     })?;
-    ctx.txn()?.overlay.numbers.expiry_head = next;
+    ctx.staging()?.overlay.numbers.expiry_head = next;
     let mut removed = 0;
-    let has_copy = !due.is_empty() && Received::read(ctx.txn()?)?.is_some();
+    let has_copy = !due.is_empty() && Received::read(ctx.staging()?)?.is_some();
     let held = if has_copy { ctx.held()? } else { None };
     for key in due {
         // The keys of a merge's copy expire at their source. The scan starts over when they are absorbed.
@@ -161,11 +161,11 @@ fn expire_due(ctx: &mut Ctx<'_>, max: usize) -> Outcome<Expired> {
         }
         // Other keys, or other fields of this one, are left for the next step.
         if ctx.get(&key)?.is_some() {
-            let head = &mut ctx.txn()?.overlay.numbers.expiry_head;
+            let head = &mut ctx.staging()?.overlay.numbers.expiry_head;
             *head = key.min(head.clone());
         }
     }
-    let head = ctx.txn()?.overlay.numbers.expiry_head.clone();
+    let head = ctx.staging()?.overlay.numbers.expiry_head.clone();
     let next_due_ms = records::locator_of_expiry(&head).map(|(at, _)| at);
     Ok(Expired { removed, next_due_ms })
 }
@@ -189,7 +189,7 @@ fn expire_one(ctx: &mut Ctx<'_>, index: &Bytes, max: usize) -> Outcome<usize> {
         }
     }
     // The key is of a flushed database or in a slot that was given away: background deletion removes it.
-    ctx.txn()?.delete(index.clone());
+    ctx.staging()?.delete(index.clone());
     Ok(1)
 }
 
@@ -252,10 +252,10 @@ fn collect(ctx: &mut Ctx<'_>, max: usize) -> Outcome<Collected> {
         };
         // The task itself counts, so that a thousand empty ones are as bounded as one large one.
         removed += step.records + usize::from(rest.is_none());
-        let txn = ctx.txn()?;
-        txn.delete(task);
+        let staging = ctx.staging()?;
+        staging.delete(task);
         if let Some((task, value)) = rest {
-            txn.put_garbage_until(task, value);
+            staging.put_garbage_until(task, value);
         }
     }
     Ok(Collected { removed, more: true })
@@ -263,8 +263,8 @@ fn collect(ctx: &mut Ctx<'_>, max: usize) -> Outcome<Collected> {
 
 /// Whether the garbage may be a copy that is still being made. Slots come last among the garbage records.
 fn is_suspended(ctx: &mut Ctx<'_>, task: &[u8]) -> Outcome<bool> {
-    let (txn, is_slots) = (ctx.txn()?, matches!(Garbage::of_key(task), Some(Garbage::Slots(..))));
-    Ok(txn.overlay.numbers.relocation.is_some() || (is_slots && Received::read(txn)?.is_some()))
+    let (staging, is_slots) = (ctx.staging()?, matches!(Garbage::of_key(task), Some(Garbage::Slots(..))));
+    Ok(staging.overlay.numbers.relocation.is_some() || (is_slots && Received::read(staging)?.is_some()))
 }
 
 /// Whether any garbage awaits deletion.
@@ -275,7 +275,7 @@ pub(crate) fn has_garbage(ctx: &mut Ctx<'_>) -> Outcome<bool> {
 /// The first garbage record, and its value.
 fn next_task(ctx: &mut Ctx<'_>) -> Outcome<Option<(Bytes, Bytes)>> {
     let (start, end) = records::garbage_range();
-    let head = ctx.txn()?.overlay.numbers.garbage_head.clone();
+    let head = ctx.staging()?.overlay.numbers.garbage_head.clone();
     let start = if head.is_empty() { &start[..] } else { &head[..] };
     let mut first: Option<(Bytes, Bytes)> = None;
     ctx.scan(start, &end, &mut |key, value| {
@@ -283,7 +283,7 @@ fn next_task(ctx: &mut Ctx<'_>) -> Outcome<Option<(Bytes, Bytes)>> {
         ControlFlow::Break(())
     })?;
     let head = first.as_ref().map_or_else(|| Bytes::copy_from_slice(&end), |(key, _)| key.clone());
-    ctx.txn()?.overlay.numbers.garbage_head = head;
+    ctx.staging()?.overlay.numbers.garbage_head = head;
     Ok(first)
 }
 
@@ -316,8 +316,8 @@ pub(crate) fn sweep(ctx: &mut Ctx<'_>, start: &[u8], end: &[u8], max: usize) -> 
     let mut reached = None;
     let mut index: Vec<Bytes> = Vec::new();
     let mut bad = None;
-    let budget = ctx.txn()?.budget()?.clone();
-    let matcher = ctx.txn()?.matcher()?.clone();
+    let budget = ctx.staging()?.budget()?.clone();
+    let matcher = ctx.staging()?.matcher()?.clone();
     let mut counted = 0;
     ctx.scan(start, end, &mut |key, value| {
         if records == max {
@@ -337,16 +337,16 @@ pub(crate) fn sweep(ctx: &mut Ctx<'_>, start: &[u8], end: &[u8], max: usize) -> 
     if let Some(e) = bad {
         return Err(Stop::Engine(e));
     }
-    let txn = ctx.txn()?;
+    let staging = ctx.staging()?;
     if records > 0 {
         let stop = reached.clone().unwrap_or_else(|| Bytes::copy_from_slice(end));
-        txn.delete_range(Bytes::copy_from_slice(start), stop);
+        staging.delete_range(Bytes::copy_from_slice(start), stop);
     }
     for key in index {
-        txn.delete(key);
+        staging.delete(key);
     }
     if counted > 0 {
-        txn.change_budget()?.swept(counted);
+        staging.change_budget()?.swept(counted);
     }
     // Everything before it is deleted, so the next step may begin a little earlier.
     let reached = reached.map(|key| Bytes::copy_from_slice(&key[..key.len().min(POSITION_BYTES)]));

@@ -21,7 +21,7 @@ fn delete(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
 }
 
 fn change(ctx: &mut Ctx<'_>, work: impl FnOnce(&mut Users) -> Result<Reply, access::Refused>) -> Outcome {
-    let mut users = match Document::Users.read(ctx.txn()?)? {
+    let mut users = match Document::Users.read(ctx.staging()?)? {
         None => Users::default(),
         Some(bytes) => match Users::decode(&bytes) {
             Ok(users) => users,
@@ -44,7 +44,7 @@ fn change(ctx: &mut Ctx<'_>, work: impl FnOnce(&mut Users) -> Result<Reply, acce
     }
     let bytes = users.encode();
     if users.version() > before.version() {
-        Document::Users.write(ctx.txn()?, bytes.clone())?;
+        Document::Users.write(ctx.staging()?, bytes.clone())?;
     }
     Ok(Reply::Array(vec![reply, Reply::Bulk(bytes)]))
 }

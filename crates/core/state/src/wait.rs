@@ -42,7 +42,7 @@ impl Ctx<'_> {
     /// Wakes the clients that are blocked on a key whose value was not written.
     pub(crate) fn signal(&mut self, key: &[u8]) -> Outcome<()> {
         let db = self.env.db;
-        self.txn()?.awaited.touch(db, key);
+        self.staging()?.awaited.touch(db, key);
         Ok(())
     }
 }

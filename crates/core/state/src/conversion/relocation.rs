@@ -8,7 +8,7 @@
 use crate::ctx::{Ctx, owned};
 use crate::records::{self, Home, KeyBuf, Name, Record};
 use crate::reply::Outcome;
-use crate::txn::Txn;
+use crate::staging::Staging;
 use bytes::Bytes;
 use std::ops::ControlFlow;
 
@@ -27,7 +27,7 @@ impl Relocation {
     }
 }
 
-impl Txn<'_> {
+impl Staging<'_> {
     /// Repeats the change of a Sub record in the copy of its collection.
     #[cold]
     pub(crate) fn mirror(&mut self, key: &[u8], value: Option<&Bytes>) {
@@ -48,9 +48,9 @@ pub(super) fn step(
     let mut relocation = match begun.filter(|begun| begun.original == original && begun.home.slot == name.slot()) {
         Some(begun) => begun,
         None => {
-            let home = Home { slot: name.slot(), version: ctx.txn()?.allocate_version()? };
+            let home = Home { slot: name.slot(), version: ctx.staging()?.allocate_version()? };
             let copy = records::sub_prefix(name.keyspace(), home.slot, home.version);
-            ctx.txn()?.put_garbage_until(records::garbage_collection(&copy), owned(&original));
+            ctx.staging()?.put_garbage_until(records::garbage_collection(&copy), owned(&original));
             Box::new(Relocation { position: original.clone(), original, copy, home })
         }
     };
@@ -64,8 +64,8 @@ pub(super) fn step(
         page.extend(relocation.key_in_copy(key).zip(Some(value.clone())));
         ControlFlow::Continue(())
     })?;
-    let txn = ctx.txn()?;
-    page.into_iter().for_each(|(key, value)| txn.write_uncharged(key, Some(value)));
+    let staging = ctx.staging()?;
+    page.into_iter().for_each(|(key, value)| staging.write_uncharged(key, Some(value)));
     let Some(next) = next else { return switch(ctx, name, record, &relocation).map(|()| None) };
     relocation.position = next;
     Ok(Some(relocation))
@@ -79,9 +79,9 @@ fn switch(ctx: &mut Ctx<'_>, name: &Name, record: &Record, relocation: &Relocati
         spans.extend(relocation.key_in_copy(end).map(|end| ([&relocation.copy, &key[trimmed.len()..]].concat(), end)));
         ControlFlow::Continue(())
     })?;
-    let txn = ctx.txn()?;
-    spans.into_iter().for_each(|(start, end)| txn.put_garbage_span(&start, end));
-    txn.delete(records::garbage_collection(&relocation.copy));
-    txn.put_garbage(records::garbage_collection(&relocation.original));
+    let staging = ctx.staging()?;
+    spans.into_iter().for_each(|(start, end)| staging.put_garbage_span(&start, end));
+    staging.delete(records::garbage_collection(&relocation.copy));
+    staging.put_garbage(records::garbage_collection(&relocation.original));
     ctx.store(name, record.head.due_ms(), record.head, &[&relocation.home.encode(), &record.body[Home::LEN..]])
 }

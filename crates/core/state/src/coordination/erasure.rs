@@ -3,7 +3,7 @@
 use super::keyspace::Keyspace;
 use super::revision::Revision;
 use crate::records::coordination::{Change, HEAD_KEY, deleted_key, revision_key};
-use crate::txn::{Txn, decode_number};
+use crate::staging::{Staging, decode_number};
 use bytes::Bytes;
 use storage::{EngineError, View};
 
@@ -16,8 +16,11 @@ pub fn value_of(view: &dyn View, key: &[u8]) -> Result<Option<Bytes>, EngineErro
 }
 
 /// Deletes keys in one revision, and returns how many existed.
-pub(crate) fn delete_keys<'k>(txn: &mut Txn<'_>, keys: impl Iterator<Item = &'k Bytes>) -> Result<u64, EngineError> {
-    let (mut revision, mut deleted) = (Revision::begin(txn)?, 0);
+pub(crate) fn delete_keys<'k>(
+    staging: &mut Staging<'_>,
+    keys: impl Iterator<Item = &'k Bytes>,
+) -> Result<u64, EngineError> {
+    let (mut revision, mut deleted) = (Revision::begin(staging)?, 0);
     for key in keys {
         if let Some(before) = revision.present(key)? {
             revision.delete(key, &before)?;
@@ -29,20 +32,20 @@ pub(crate) fn delete_keys<'k>(txn: &mut Txn<'_>, keys: impl Iterator<Item = &'k 
 }
 
 /// The revision of a key's last deletion, unless compaction has removed its record.
-pub(crate) fn deleted_in(txn: &Txn<'_>, key: &[u8]) -> Result<Option<i64>, EngineError> {
-    txn.get(&deleted_key(key))?.map(|value| decode_number(&value).map(u64::cast_signed)).transpose()
+pub(crate) fn deleted_in(staging: &Staging<'_>, key: &[u8]) -> Result<Option<i64>, EngineError> {
+    staging.get(&deleted_key(key))?.map(|value| decode_number(&value).map(u64::cast_signed)).transpose()
 }
 
 /// The oldest revision whose changes are stored, and their keys.
-pub(crate) fn oldest_changes(txn: &Txn<'_>) -> Result<(i64, Vec<Bytes>), EngineError> {
-    let revision = Keyspace::open(txn)?.head.collected;
-    let changes = Change::decode_all(&txn.get(&revision_key(revision))?.unwrap_or_default())?;
+pub(crate) fn oldest_changes(staging: &Staging<'_>) -> Result<(i64, Vec<Bytes>), EngineError> {
+    let revision = Keyspace::open(staging)?.head.collected;
+    let changes = Change::decode_all(&staging.get(&revision_key(revision))?.unwrap_or_default())?;
     Ok((revision, changes.into_iter().map(|change| change.key).collect()))
 }
 
 /// Compacts past a revision, so that none of its records stay. If it is the newest, an empty revision is added first.
-pub(crate) fn compact_past(txn: &mut Txn<'_>, revision: i64) -> Result<(), EngineError> {
-    let mut head = Keyspace::open(txn)?.head;
+pub(crate) fn compact_past(staging: &mut Staging<'_>, revision: i64) -> Result<(), EngineError> {
+    let mut head = Keyspace::open(staging)?.head;
     if revision > head.revision {
         return Err(EngineError::Damaged(format!(
             "a record has the revision {revision}, beyond the head's {}",
@@ -53,9 +56,9 @@ pub(crate) fn compact_past(txn: &mut Txn<'_>, revision: i64) -> Result<(), Engin
         head.revision += 1;
         let marker = Bytes::copy_from_slice(&revision_key(head.revision));
         head.bytes += marker.len() as u64;
-        txn.put(marker, Bytes::new());
+        staging.put(marker, Bytes::new());
     }
     head.compacted = head.compacted.max(revision + 1);
-    txn.put(Bytes::from_static(&HEAD_KEY), head.encode());
+    staging.put(Bytes::from_static(&HEAD_KEY), head.encode());
     Ok(())
 }

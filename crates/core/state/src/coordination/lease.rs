@@ -28,12 +28,12 @@ const REVOKED_KEYS_BYTES_MAX: usize = REVOKED_BYTES_MAX / 2;
 
 /// The leader's lease deadlines, loaded on first use.
 pub(crate) fn leases<'c>(ctx: &'c mut Ctx<'_>) -> Outcome<&'c mut Leases> {
-    let txn = ctx.txn()?;
-    if txn.overlay.numbers.leases.is_none() {
-        let loaded = Leases::load(&Keyspace::open(txn)?)?;
-        txn.overlay.numbers.leases = Some(loaded);
+    let staging = ctx.staging()?;
+    if staging.overlay.numbers.leases.is_none() {
+        let loaded = Leases::load(&Keyspace::open(staging)?)?;
+        staging.overlay.numbers.leases = Some(loaded);
     }
-    Ok(txn.overlay.numbers.leases.get_or_insert_default())
+    Ok(staging.overlay.numbers.leases.get_or_insert_default())
 }
 
 pub(crate) fn grant(ctx: &mut Ctx<'_>, request: &LeaseGrantRequest, limits: &Limits) -> Outcome<LeaseGrantResponse> {
@@ -49,28 +49,28 @@ pub(crate) fn grant(ctx: &mut Ctx<'_>, request: &LeaseGrantRequest, limits: &Lim
     if ctx.get(&lease_key(id))?.is_some() {
         return refuse(Error::LeaseExists);
     }
-    let mut head = Keyspace::open(ctx.txn()?)?.head;
+    let mut head = Keyspace::open(ctx.staging()?)?.head;
     if head.leases >= limits.leases {
         return refuse(Error::TooManyRequests);
     }
     leases(ctx)?.insert(id, ttl);
-    let txn = ctx.txn()?;
+    let staging = ctx.staging()?;
     head.leases += 1;
-    txn.put(Bytes::copy_from_slice(&lease_key(id)), Lease { ttl_s: ttl }.encode());
-    txn.put(Bytes::from_static(&HEAD_KEY), head.encode());
+    staging.put(Bytes::copy_from_slice(&lease_key(id)), Lease { ttl_s: ttl }.encode());
+    staging.put(Bytes::from_static(&HEAD_KEY), head.encode());
     Ok(LeaseGrantResponse { header: header(head.revision), id, ttl, error: String::new() })
 }
 
 /// Resets a lease to its full TTL. The response for an unknown lease has a TTL of 0.
 pub(crate) fn renew(ctx: &mut Ctx<'_>, id: i64) -> Outcome<LeaseKeepAliveResponse> {
-    let revision = Keyspace::open(ctx.txn()?)?.head.revision;
+    let revision = Keyspace::open(ctx.staging()?)?.head.revision;
     let ttl = leases(ctx)?.renew(id).unwrap_or(0);
     Ok(LeaseKeepAliveResponse { header: header(revision), id, ttl })
 }
 
 pub(crate) fn time_to_live(ctx: &mut Ctx<'_>, request: &LeaseTimeToLiveRequest) -> Outcome<LeaseTimeToLiveResponse> {
     let remaining = leases(ctx)?.remaining_s(request.id);
-    let space = Keyspace::open(ctx.txn()?)?;
+    let space = Keyspace::open(ctx.staging()?)?;
     let mut answer = LeaseTimeToLiveResponse {
         header: header(space.head.revision),
         id: request.id,
@@ -135,7 +135,7 @@ pub(crate) fn revoke(ctx: &mut Ctx<'_>, id: i64) -> Outcome<LeaseRevokeResponse>
     if ctx.get(&lease_key(id))?.is_none() {
         return refuse(Error::LeaseNotFound);
     }
-    let mut revision = Revision::begin(ctx.txn()?)?;
+    let mut revision = Revision::begin(ctx.staging()?)?;
     let limit = revision.effects_bytes() + REVOKED_BYTES_MAX;
     let (keys, mut is_complete) = attached(&revision.keyspace(), id, REVOKED_KEYS_BYTES_MAX)?;
     for key in keys {
@@ -149,15 +149,15 @@ pub(crate) fn revoke(ctx: &mut Ctx<'_>, id: i64) -> Outcome<LeaseRevokeResponse>
     }
     let reached = revision.commit();
     leases(ctx)?.remove(id);
-    let txn = ctx.txn()?;
+    let staging = ctx.staging()?;
     let at = Bytes::copy_from_slice(&lease_key(id));
     if is_complete {
-        let mut head = Keyspace::open(txn)?.head;
+        let mut head = Keyspace::open(staging)?.head;
         head.leases = head.leases.saturating_sub(1);
-        txn.delete(at);
-        txn.put(Bytes::from_static(&HEAD_KEY), head.encode());
+        staging.delete(at);
+        staging.put(Bytes::from_static(&HEAD_KEY), head.encode());
     } else {
-        txn.put(at, Lease { ttl_s: 0 }.encode());
+        staging.put(at, Lease { ttl_s: 0 }.encode());
         leases(ctx)?.insert(id, 0);
     }
     Ok(LeaseRevokeResponse { header: header(reached) })

@@ -52,7 +52,7 @@ use crate::env::Env;
 use crate::proposal::{Evaluated, LeaderContext, ProposalBuilder};
 use crate::records::coordination::{Head, Stored};
 use crate::reply::{Outcome, Stop};
-use crate::txn::Txn;
+use crate::staging::Staging;
 use bytes::Bytes;
 use command::{Caller, Coordinate, Reply};
 use etcd::Error;
@@ -215,10 +215,10 @@ fn evaluate(ctx: &mut Ctx<'_>, limits: &Limits, asked: &Coordinate) -> Outcome {
     let mut outline = Outline::new(asked, head.revision);
     match work {
         Coordinate::Put(request) => {
-            let space = Keyspace::at(ctx.txn()?, head);
+            let space = Keyspace::at(ctx.staging()?, head);
             write::check_lease(&space, request)?.or_else(refuse)?;
             write::check_kept(&space, request)?.or_else(refuse)?;
-            let mut revision = Revision::after(ctx.txn()?, head);
+            let mut revision = Revision::after(ctx.staging()?, head);
             let answer = write::put(&mut revision, request, &mut outline)?;
             revision.commit();
             Ok(outline.reply(&answer))
@@ -230,12 +230,12 @@ fn evaluate(ctx: &mut Ctx<'_>, limits: &Limits, asked: &Coordinate) -> Outcome {
         Coordinate::Txn(request) => {
             revise(ctx, |revision| txn::run(revision, request, &mut outline)).map(|answer| outline.reply(&answer))
         }
-        Coordinate::Compact(request) => compaction::compact(ctx.txn()?, request).map(encode),
+        Coordinate::Compact(request) => compaction::compact(ctx.staging()?, request).map(encode),
         Coordinate::LeaseGrant(request) => lease::grant(ctx, request, limits).map(encode),
         Coordinate::LeaseRevoke(request) => lease::revoke(ctx, request.id).map(encode),
         Coordinate::LeaseRenew(id) => lease::renew(ctx, *id).map(encode),
         Coordinate::LeaseTimeToLive(request) => lease::time_to_live(ctx, request).map(encode),
-        Coordinate::Auth(request) if !request.is_read() => atomically(ctx, |txn| auth::change(txn, request)),
+        Coordinate::Auth(request) if !request.is_read() => atomically(ctx, |staging| auth::change(staging, request)),
         Coordinate::Auth(_)
         | Coordinate::As { .. }
         | Coordinate::Outline { .. }
@@ -244,7 +244,7 @@ fn evaluate(ctx: &mut Ctx<'_>, limits: &Limits, asked: &Coordinate) -> Outcome {
         | Coordinate::LeaseLeases
         | Coordinate::Events { .. }
         | Coordinate::HashKv(_)
-        | Coordinate::Status => Ok(read(ctx.txn()?, asked)?.unwrap_or(Reply::Null)),
+        | Coordinate::Status => Ok(read(ctx.staging()?, asked)?.unwrap_or(Reply::Null)),
     }
 }
 
@@ -270,7 +270,7 @@ fn check(ctx: &mut Ctx<'_>, limits: &Limits, caller: Option<&Caller>, work: &Coo
         lengths::check(work).or_else(refuse)?;
     }
     validate(work, limits).or_else(refuse)?;
-    let space = Keyspace::open(ctx.txn()?)?;
+    let space = Keyspace::open(ctx.staging()?)?;
     if work.adds() && space.head.bytes >= limits.quota_bytes && !matches!(caller, Some(Caller::OverQuota { .. })) {
         return refuse(Error::NoSpace);
     }
@@ -280,8 +280,8 @@ fn check(ctx: &mut Ctx<'_>, limits: &Limits, caller: Option<&Caller>, work: &Coo
 
 /// Runs `changes` as one revision, and undoes them if they fail, as when their effects are too large.
 fn revise<T>(ctx: &mut Ctx<'_>, changes: impl FnOnce(&mut Revision<'_, '_>) -> Outcome<T>) -> Outcome<T> {
-    atomically(ctx, |txn| {
-        let mut revision = Revision::begin(txn)?;
+    atomically(ctx, |staging| {
+        let mut revision = Revision::begin(staging)?;
         let answer = changes(&mut revision)?;
         revision.commit();
         Ok(answer)
@@ -289,14 +289,14 @@ fn revise<T>(ctx: &mut Ctx<'_>, changes: impl FnOnce(&mut Revision<'_, '_>) -> O
 }
 
 /// Runs `changes`, and undoes them if they fail.
-fn atomically<T>(ctx: &mut Ctx<'_>, changes: impl FnOnce(&mut Txn<'_>) -> Outcome<T>) -> Outcome<T> {
-    let txn = ctx.txn()?;
-    txn.save();
-    let outcome = changes(txn);
+fn atomically<T>(ctx: &mut Ctx<'_>, changes: impl FnOnce(&mut Staging<'_>) -> Outcome<T>) -> Outcome<T> {
+    let staging = ctx.staging()?;
+    staging.save();
+    let outcome = changes(staging);
     if outcome.is_ok() {
-        txn.keep()
+        staging.keep()
     } else {
-        txn.undo()
+        staging.undo()
     }
     outcome
 }

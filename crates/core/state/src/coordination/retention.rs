@@ -7,9 +7,9 @@ use super::span::Span;
 use crate::ctx::Ctx;
 use crate::records::successor;
 use crate::reply::Outcome;
+use crate::staging::Staging;
 use crate::subjects::{Note, Policy};
 use crate::sweep::weight;
-use crate::txn::Txn;
 use bytes::Bytes;
 use privacy::Selector;
 use std::ops::ControlFlow;
@@ -35,9 +35,9 @@ pub(crate) fn enforce_retention(ctx: &mut Ctx<'_>, policy: &mut Policy, max: usi
     if policy.notes.is_empty() {
         return Ok(false);
     }
-    let (now_ms, txn) = (ctx.env.now_ms, ctx.txn()?);
-    let (rules, revision) = (txn.matcher()?.retention.clone(), Keyspace::open(txn)?.head.revision);
-    redate_future_notes(&mut policy.notes, &mut txn.overlay.numbers.future_notes_since_ms, now_ms);
+    let (now_ms, staging) = (ctx.env.now_ms, ctx.staging()?);
+    let (rules, revision) = (staging.matcher()?.retention.clone(), Keyspace::open(staging)?.head.revision);
+    redate_future_notes(&mut policy.notes, &mut staging.overlay.numbers.future_notes_since_ms, now_ms);
     let mut due = Vec::new();
     for ((selector, max_age_ms), notes) in rules.into_iter().zip(&mut policy.notes) {
         // The first note is that of the last finished pass. It keeps an idle namespace from writing new ones.
@@ -56,12 +56,12 @@ pub(crate) fn enforce_retention(ctx: &mut Ctx<'_>, policy: &mut Policy, max: usi
     let Some((_, selector, notes, old)) = due.into_iter().min_by_key(|(since_ms, ..)| *since_ms) else {
         return Ok(false);
     };
-    let running = txn.overlay.numbers.retention_pass.take();
+    let running = staging.overlay.numbers.retention_pass.take();
     let running = running.filter(|pass| pass.selector == selector && notes[1..=old].contains(&pass.note));
     let next = Bytes::copy_from_slice(selector.prefix().max(FIRST_KEY));
     let pass = running.unwrap_or(RetentionPass { selector, note: notes[old], next });
-    match delete_old_keys(txn, &pass, max)? {
-        Some(next) => txn.overlay.numbers.retention_pass = Some(RetentionPass { next, ..pass }),
+    match delete_old_keys(staging, &pass, max)? {
+        Some(next) => staging.overlay.numbers.retention_pass = Some(RetentionPass { next, ..pass }),
         None => notes.retain(|note| note.1 >= pass.note.1),
     }
     Ok(true)
@@ -78,10 +78,10 @@ fn redate_future_notes(notes: &mut [Vec<Note>], since_ms: &mut Option<u64>, now_
 }
 
 /// Takes one step of a pass, and returns the key to resume at.
-fn delete_old_keys(txn: &mut Txn<'_>, pass: &RetentionPass, max: usize) -> Result<Option<Bytes>, EngineError> {
+fn delete_old_keys(staging: &mut Staging<'_>, pass: &RetentionPass, max: usize) -> Result<Option<Bytes>, EngineError> {
     let end = Some(Bytes::copy_from_slice(&successor(pass.selector.prefix()))).filter(|end| !end.is_empty());
     let (mut old, mut visited, mut next) = (Vec::new(), 0, None);
-    let space = Keyspace::open(txn)?.without_values();
+    let space = Keyspace::open(staging)?.without_values();
     space.walk(&Span::Range { start: pass.next.clone(), end }, space.head.revision, &mut |key, stored| {
         if visited >= max {
             next = Some(Bytes::copy_from_slice(key));
@@ -93,7 +93,7 @@ fn delete_old_keys(txn: &mut Txn<'_>, pass: &RetentionPass, max: usize) -> Resul
         }
         ControlFlow::Continue(())
     })?;
-    delete_keys(txn, old.iter())?;
+    delete_keys(staging, old.iter())?;
     Ok(next)
 }
 

@@ -5,13 +5,13 @@ use crate::records::coordination::{
     Change, Current, Former, HEAD_KEY, Head, INLINE_BYTES_MAX, Stored, attached_key, current_key, deleted_key,
     former_key, revision_key,
 };
-use crate::txn::Txn;
+use crate::staging::Staging;
 use bytes::Bytes;
 use storage::EngineError;
 
 /// The revision that a request is building. A revision without changes writes nothing.
 pub(crate) struct Revision<'t, 'a> {
-    txn: &'t mut Txn<'a>,
+    staging: &'t mut Staging<'a>,
     /// The head before this revision, except for the byte count.
     head: Head,
     /// The value of the revision's record.
@@ -28,14 +28,14 @@ pub(crate) struct Present {
 
 impl<'t, 'a> Revision<'t, 'a> {
     /// The revision after the last one proposed.
-    pub(crate) fn begin(txn: &'t mut Txn<'a>) -> Result<Revision<'t, 'a>, EngineError> {
-        let head = Keyspace::open(txn)?.head;
-        Ok(Revision::after(txn, head))
+    pub(crate) fn begin(staging: &'t mut Staging<'a>) -> Result<Revision<'t, 'a>, EngineError> {
+        let head = Keyspace::open(staging)?.head;
+        Ok(Revision::after(staging, head))
     }
 
     /// Like `begin`, with a head that is already read.
-    pub(crate) fn after(txn: &'t mut Txn<'a>, head: Head) -> Revision<'t, 'a> {
-        Revision { txn, head, changes: Vec::new() }
+    pub(crate) fn after(staging: &'t mut Staging<'a>, head: Head) -> Revision<'t, 'a> {
+        Revision { staging, head, changes: Vec::new() }
     }
 
     /// This revision's number.
@@ -51,17 +51,17 @@ impl<'t, 'a> Revision<'t, 'a> {
     /// The keyspace including the changes so far.
     pub(crate) fn keyspace(&self) -> Keyspace<'_> {
         let head = Head { revision: self.reached(), ..self.head };
-        Keyspace::at(&*self.txn, head)
+        Keyspace::at(&*self.staging, head)
     }
 
     /// Bytes of effects of the entry under construction.
     pub(crate) fn effects_bytes(&self) -> usize {
-        self.txn.draft.size() + self.changes.len()
+        self.staging.draft.size() + self.changes.len()
     }
 
     /// A key's Current record, if it exists.
     pub(crate) fn present(&self, key: &[u8]) -> Result<Option<Present>, EngineError> {
-        let Some(record) = self.txn.get(&current_key(key))? else { return Ok(None) };
+        let Some(record) = self.staging.get(&current_key(key))? else { return Ok(None) };
         let (head, outside) = match Current::decode(&record)? {
             Current::Inline(stored) => (stored, None),
             Current::Outside(stored, bytes) => (stored, Some(bytes)),
@@ -103,8 +103,8 @@ impl<'t, 'a> Revision<'t, 'a> {
         let at = former_key(key, number);
         if replaced == number {
             // A nested transaction wrote the key in this same revision, and watchers must see that put, too.
-            let record = Former::encode_deleted(self.txn.get(&at)?.as_ref());
-            self.txn.put(at, record);
+            let record = Former::encode_deleted(self.staging.get(&at)?.as_ref());
+            self.staging.put(at, record);
         } else {
             let record = Former::encode_deleted(None);
             freed += size(&at, &record);
@@ -112,8 +112,8 @@ impl<'t, 'a> Revision<'t, 'a> {
         }
         Change { key: key.clone(), deleted: true, replaced, freed }.encode(&mut self.changes);
         self.attach(key, before.head.lease, 0);
-        self.txn.delete(current_key(key));
-        self.txn.put(deleted_key(key), Bytes::copy_from_slice(&number.to_be_bytes()));
+        self.staging.delete(current_key(key));
+        self.staging.put(deleted_key(key), Bytes::copy_from_slice(&number.to_be_bytes()));
         Ok(())
     }
 
@@ -135,7 +135,7 @@ impl<'t, 'a> Revision<'t, 'a> {
 
     fn store(&mut self, key: Bytes, record: Bytes) {
         self.head.bytes += size(&key, &record);
-        self.txn.put(key, record);
+        self.staging.put(key, record);
     }
 
     fn attach(&mut self, key: &[u8], old: i64, new: i64) {
@@ -143,10 +143,10 @@ impl<'t, 'a> Revision<'t, 'a> {
             return;
         }
         if old != 0 {
-            self.txn.delete(attached_key(old, key));
+            self.staging.delete(attached_key(old, key));
         }
         if new != 0 {
-            self.txn.put(attached_key(new, key), Bytes::new());
+            self.staging.put(attached_key(new, key), Bytes::new());
         }
     }
 
@@ -157,7 +157,7 @@ impl<'t, 'a> Revision<'t, 'a> {
             let changes = Bytes::from(std::mem::take(&mut self.changes));
             self.store(Bytes::copy_from_slice(&revision_key(reached)), changes);
             self.head.revision = reached;
-            self.txn.put(Bytes::from_static(&HEAD_KEY), self.head.encode());
+            self.staging.put(Bytes::from_static(&HEAD_KEY), self.head.encode());
         }
         reached
     }

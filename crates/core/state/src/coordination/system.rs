@@ -17,7 +17,7 @@ use crate::env::Env;
 use crate::proposal::{Evaluated, LeaderContext, ProposalBuilder};
 use crate::records::coordination::Head;
 use crate::records::{damaged, successor};
-use crate::txn::{Draft, Txn};
+use crate::staging::{Draft, Staging};
 use access::{Digest, Users};
 use bytes::Bytes;
 use command::Reply;
@@ -67,20 +67,20 @@ impl Document {
     /// When the engine cannot read.
     pub fn replacement(self, base: &dyn View, encoded: Bytes) -> Result<Batch, EngineError> {
         let (overlay, watches, awaited) = &mut Default::default();
-        let mut txn = Txn { base, overlay, watches, awaited, draft: &mut Draft::new(1), observed: None.into() };
-        self.write(&mut txn, encoded)?;
-        txn.seal();
-        Ok(txn.take_batch())
+        let mut staging = Staging { base, overlay, watches, awaited, draft: &mut Draft::new(1), observed: None.into() };
+        self.write(&mut staging, encoded)?;
+        staging.seal();
+        Ok(staging.take_batch())
     }
 
     /// Replaces the document.
-    pub(crate) fn write(self, txn: &mut Txn<'_>, encoded: Bytes) -> Result<(), EngineError> {
-        let head = Keyspace::open(txn)?.head;
+    pub(crate) fn write(self, staging: &mut Staging<'_>, encoded: Bytes) -> Result<(), EngineError> {
+        let head = Keyspace::open(staging)?.head;
         if !is_in_use(&head) {
-            txn.put(Bytes::from_static(self.plain_key()), encoded);
+            staging.put(Bytes::from_static(self.plain_key()), encoded);
             return Ok(());
         }
-        let mut revision = Revision::after(txn, head);
+        let mut revision = Revision::after(staging, head);
         self.revise(&mut revision, &encoded)?;
         revision.commit();
         Ok(())
@@ -216,10 +216,10 @@ impl ProposalBuilder {
         change: impl FnOnce(Option<&[u8]>) -> Result<Option<Bytes>, String>,
     ) -> Result<Evaluated, EngineError> {
         self.run(on, env, |ctx| {
-            let txn = ctx.txn()?;
-            match change(Document::Map.read(txn)?.as_deref()) {
+            let staging = ctx.staging()?;
+            match change(Document::Map.read(staging)?.as_deref()) {
                 Ok(None) => {}
-                Ok(Some(map)) => Document::Map.write(txn, map)?,
+                Ok(Some(map)) => Document::Map.write(staging, map)?,
                 Err(line) => return Ok(Reply::Error(line.into())),
             }
             Ok(Reply::OK)
@@ -233,14 +233,14 @@ impl ProposalBuilder {
     /// As `evaluate`.
     pub fn open_system_keyspace(&mut self, on: &mut LeaderContext<'_>, env: Env) -> Result<(), EngineError> {
         let evaluated = self.run(on, env, |ctx| {
-            let txn = ctx.txn()?;
+            let staging = ctx.staging()?;
             let mut plain = Vec::new();
             for document in [Document::Map, Document::Users] {
-                plain.extend(txn.get(document.plain_key())?.map(|encoded| (document, encoded)));
+                plain.extend(staging.get(document.plain_key())?.map(|encoded| (document, encoded)));
             }
             if matches!(plain[..], [(Document::Map, _), ..]) {
-                plain.iter().for_each(|(document, _)| txn.delete(Bytes::from_static(document.plain_key())));
-                let mut revision = Revision::begin(txn)?;
+                plain.iter().for_each(|(document, _)| staging.delete(Bytes::from_static(document.plain_key())));
+                let mut revision = Revision::begin(staging)?;
                 plain.iter().try_for_each(|(document, encoded)| document.revise(&mut revision, encoded))?;
                 revision.commit();
             }

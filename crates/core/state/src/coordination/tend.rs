@@ -8,7 +8,7 @@ use crate::env::Env;
 use crate::proposal::{LeaderContext, ProposalBuilder};
 use crate::records::coordination::{Head, NOTES_KEY, Note};
 use crate::reply::{Outcome, Stop};
-use crate::txn::Txn;
+use crate::staging::Staging;
 use bytes::Bytes;
 use command::Reply;
 use etcd::etcdserverpb::CompactionRequest;
@@ -88,7 +88,7 @@ impl ProposalBuilder {
             auto_compact(ctx, limits)?;
             // Twice the write rate, so that deletion outpaces new history.
             let budget = (COLLECTED_MIN + 2 * watched.written).min(COLLECTED_MAX);
-            tended.more = compaction::collect(ctx.txn()?, budget)?;
+            tended.more = compaction::collect(ctx.staging()?, budget)?;
             Ok(Reply::Null)
         })?;
         Ok(tended)
@@ -118,11 +118,11 @@ fn expire_leases(ctx: &mut Ctx<'_>, watched: Watched) -> Outcome<bool> {
 
 fn auto_compact(ctx: &mut Ctx<'_>, limits: &Limits) -> Outcome<()> {
     let time_ms = ctx.env.now_ms;
-    let txn = ctx.txn()?;
-    let head = Keyspace::open(txn)?.head;
+    let staging = ctx.staging()?;
+    let head = Keyspace::open(staging)?.head;
     let by_count = limits.keep_revisions.map(|keep| head.revision.saturating_sub_unsigned(keep));
     let by_age = match limits.keep_history {
-        Some(keep) => outdated(txn, &head, time_ms, keep)?,
+        Some(keep) => outdated(staging, &head, time_ms, keep)?,
         None => None,
     };
     let Some(revision) = by_count.max(by_age).filter(|revision| *revision > head.compacted.max(1)) else {
@@ -131,7 +131,7 @@ fn auto_compact(ctx: &mut Ctx<'_>, limits: &Limits) -> Outcome<()> {
     // Many small steps would each cost an entry.
     let enough = by_age.is_some() || revision - head.compacted >= COMPACTED_MIN;
     if enough {
-        compaction::compact(txn, &CompactionRequest { revision, physical: false })?;
+        compaction::compact(staging, &CompactionRequest { revision, physical: false })?;
     }
     Ok(())
 }
@@ -140,8 +140,8 @@ fn auto_compact(ctx: &mut Ctx<'_>, limits: &Limits) -> Outcome<()> {
 const COMPACTED_MIN: i64 = 1_000;
 
 /// The newest revision that is at least `keep` old. Each is returned once.
-fn outdated(txn: &mut Txn<'_>, head: &Head, time_ms: u64, keep: Duration) -> Outcome<Option<i64>> {
-    let stored = txn.get(&NOTES_KEY)?.unwrap_or_else(|| Note::encode_all(&[]));
+fn outdated(staging: &mut Staging<'_>, head: &Head, time_ms: u64, keep: Duration) -> Outcome<Option<i64>> {
+    let stored = staging.get(&NOTES_KEY)?.unwrap_or_else(|| Note::encode_all(&[]));
     let mut history = History(Note::decode_all(&stored)?);
     // Without any history that could grow old, an idle keyspace writes nothing.
     let found = if head.revision > head.compacted.max(1) {
@@ -152,7 +152,7 @@ fn outdated(txn: &mut Txn<'_>, head: &Head, time_ms: u64, keep: Duration) -> Out
     };
     let noted = Note::encode_all(&history.0);
     if noted != stored {
-        txn.put(Bytes::from_static(&NOTES_KEY), noted);
+        staging.put(Bytes::from_static(&NOTES_KEY), noted);
     }
     Ok(found)
 }

@@ -34,9 +34,9 @@ impl Operation {
     /// Notes a command as a record of the run's overlay, so that a savepoint undoes it too.
     pub fn record(ctx: &mut Ctx<'_>, command: &Command) -> Outcome<()> {
         let operation = Operation { db: ctx.env.db.into(), args: command.args.to_vec() };
-        let txn = ctx.txn()?;
-        let key = [&[Kind::Transaction as u8][..], &txn.draft.writes.to_be_bytes()].concat();
-        txn.put(key.into(), operation.encode_to_vec().into());
+        let staging = ctx.staging()?;
+        let key = [&[Kind::Transaction as u8][..], &staging.draft.writes.to_be_bytes()].concat();
+        staging.put(key.into(), operation.encode_to_vec().into());
         Ok(())
     }
 }

@@ -136,7 +136,7 @@ impl Records {
 
     fn read(&mut self, ctx: &mut Ctx<'_>, needs: &Needs) -> Outcome<()> {
         ctx.touches = true;
-        self.next_version = ctx.txn()?.next_version()?;
+        self.next_version = ctx.staging()?.next_version()?;
         needs.keys.iter().try_for_each(|key| self.read_key(ctx, key, needs.has_values))?;
         for key in &needs.records {
             let (key, db) = stored_key(ctx, key)?;

@@ -47,15 +47,15 @@ fn conflict() -> EngineError {
 /// Ends a guarded evaluation at a key that it may not use.
 #[inline]
 pub(crate) fn check_key(ctx: &Ctx<'_>, name: &Name) -> Result<(), EngineError> {
-    let Access::Write(txn) = &ctx.access else { return Ok(()) };
-    let locks = &txn.overlay.locks;
+    let Access::Write(staging) = &ctx.access else { return Ok(()) };
+    let locks = &staging.overlay.locks;
     let is_barred = |writes| !ctx.env.slots.contains(Slot(name.slot())) || locks.blocks(name, writes);
     if locks.guard.is_some_and(is_barred) { Err(conflict()) } else { Ok(()) }
 }
 
 /// Ends a guarded evaluation if another shard may have a script that this one lacks.
 pub(crate) fn script_not_found(ctx: &Ctx<'_>) -> Result<(), EngineError> {
-    let is_guarded = matches!(&ctx.access, Access::Write(txn) if txn.overlay.locks.guard.is_some());
+    let is_guarded = matches!(&ctx.access, Access::Write(staging) if staging.overlay.locks.guard.is_some());
     if is_guarded && ctx.env.is_partial() { Err(conflict()) } else { Ok(()) }
 }
 
@@ -83,7 +83,7 @@ pub(crate) fn run_command(ctx: &mut Ctx<'_>, row: &Row, command: &Command) -> Ou
 impl ProposalBuilder {
     /// Makes the next evaluation stop at a key of another shard, or a locked one.
     pub fn begin_guard(&mut self, on: &mut LeaderContext<'_>, writes: bool) {
-        self.txn(on).save();
+        self.staging(on).save();
         on.overlay.locks.guard = Some(writes);
     }
 
@@ -98,9 +98,9 @@ impl ProposalBuilder {
     ) -> Result<Option<Evaluated>, EngineError> {
         on.overlay.locks.guard = None;
         if evaluated.is_ok() {
-            self.txn(on).keep()
+            self.staging(on).keep()
         } else {
-            self.txn(on).undo_to(0)
+            self.staging(on).undo_to(0)
         }
         evaluated.map(Some).or_else(|error| if error == conflict() { Ok(None) } else { Err(error) })
     }

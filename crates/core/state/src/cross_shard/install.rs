@@ -33,11 +33,11 @@ impl ProposalBuilder {
         self.run(on, env, |ctx| {
             let empties_caches = changes.operations.iter().any(Operation::replaces_keys);
             install(ctx, changes)?;
-            let txn = ctx.txn()?;
+            let staging = ctx.staging()?;
             if empties_caches {
-                txn.note_all();
+                staging.note_all();
             }
-            notices.into_iter().for_each(|notice| txn.publish(notice));
+            notices.into_iter().for_each(|notice| staging.publish(notice));
             Ok(Reply::Null)
         })?;
         Ok(())
@@ -52,24 +52,24 @@ pub(super) fn install(ctx: &mut Ctx<'_>, changes: Changes) -> Result<(), EngineE
 }
 
 fn try_install(ctx: &mut Ctx<'_>, changes: Changes) -> Outcome<()> {
-    let txn = ctx.txn()?;
-    txn.draft.touched.iter_mut().for_each(|touched| touched.by = changes.writer());
+    let staging = ctx.staging()?;
+    staging.draft.touched.iter_mut().for_each(|touched| touched.by = changes.writer());
     // The run has produced the keyspace events.
-    let notices = txn.draft.notices.len();
+    let notices = staging.draft.notices.len();
     // The coordinator alone tells tracking clients of a flush. Their reads here wait for the lock until now.
-    let touched = (txn.draft.touched.take(), txn.draft.has_touched);
+    let touched = (staging.draft.touched.take(), staging.draft.has_touched);
     for Operation { db, args } in changes.operations {
         (ctx.env.db, ctx.env.databases) = (db as u16, DATABASES_MAX);
         dispatch::run(ctx, &Command::parse(args.into_iter().collect()).map_err(Stop::Reply)?)?;
     }
-    let draft = &mut ctx.txn()?.draft;
+    let draft = &mut ctx.staging()?.draft;
     (draft.touched, draft.has_touched) = touched;
     ctx.touches = true;
-    let shift = ctx.txn()?.next_version()?.saturating_sub(changes.first_version);
-    ctx.txn()?.raise_next_version(changes.next_version + shift)?;
+    let shift = ctx.staging()?.next_version()?.saturating_sub(changes.first_version);
+    ctx.staging()?.raise_next_version(changes.next_version + shift)?;
     let mut installer = Installer { first_version: changes.first_version, shift, garbage: BTreeSet::new() };
     changes.entries.into_iter().try_for_each(|entry| installer.install(ctx, entry))?;
-    ctx.txn()?.draft.notices.truncate(notices);
+    ctx.staging()?.draft.notices.truncate(notices);
     Ok(())
 }
 
@@ -111,10 +111,10 @@ impl Installer {
                     end = self.renumbered(&records::in_keyspace(&end, ctx.keyspace(db)?), VERSION_AT)?;
                 }
                 self.garbage.insert(key.clone());
-                ctx.txn()?.put_garbage_until(key, end);
+                ctx.staging()?.put_garbage_until(key, end);
             }
-            Some(value) => ctx.txn()?.put(key, value),
-            None => ctx.txn()?.delete(key),
+            Some(value) => ctx.staging()?.put(key, value),
+            None => ctx.staging()?.delete(key),
         }
         Ok(())
     }
@@ -124,7 +124,7 @@ impl Installer {
         if let Some(old) = &old
             && let Some(home) = old.home()?
         {
-            ctx.txn()?.overlay.numbers.outlines.forget(name, home);
+            ctx.staging()?.overlay.numbers.outlines.forget(name, home);
             if self.garbage.contains(&records::garbage_collection(&records::sub_prefix(
                 name.keyspace(),
                 home.slot,

@@ -88,7 +88,7 @@ impl ProposalBuilder {
     /// Writes the prepare record of a transaction that holds locks here. `changes` are encoded [`Changes`].
     pub fn prepare(&mut self, on: &mut LeaderContext<'_>, id: TransactionId, changes: Bytes) {
         let record = PrepareRecord { locks: on.overlay.locks.of(id), changes };
-        self.txn(on).put(record_key(PREPARE_PREFIX, id), record.encode_to_vec().into());
+        self.staging(on).put(record_key(PREPARE_PREFIX, id), record.encode_to_vec().into());
     }
 
     /// Deletes a prepare record, and installs its changes if the transaction has committed.
@@ -109,7 +109,7 @@ impl ProposalBuilder {
                     decode(ctx.get(&key)?.ok_or_else(|| damaged("a prepare record is missing"))?)?;
                 install::install(ctx, decode::<Changes>(record.changes)?)?;
             }
-            ctx.txn()?.delete(key);
+            ctx.staging()?.delete(key);
             Ok(Reply::Null)
         })?;
         Ok(())
@@ -118,12 +118,12 @@ impl ProposalBuilder {
     /// Writes a commit record.
     pub fn record_commit(&mut self, on: &mut LeaderContext<'_>, id: TransactionId, participants: &BTreeSet<ShardId>) {
         let record = CommitRecord { participants: participants.iter().map(|shard| shard.0).collect() };
-        self.txn(on).put(record_key(COMMIT_PREFIX, id), record.encode_to_vec().into());
+        self.staging(on).put(record_key(COMMIT_PREFIX, id), record.encode_to_vec().into());
     }
 
     /// Deletes a commit record.
     pub fn forget_commit(&mut self, on: &mut LeaderContext<'_>, id: TransactionId) {
-        self.txn(on).delete(record_key(COMMIT_PREFIX, id));
+        self.staging(on).delete(record_key(COMMIT_PREFIX, id));
     }
 }
 

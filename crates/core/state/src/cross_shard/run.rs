@@ -105,9 +105,9 @@ impl Fetched {
         let (counted, totals) = (&on.overlay.accesses.counters, &own.overlay.accesses.counters);
         totals.hits.fetch_add(counted.hits.load(Relaxed), Relaxed);
         totals.misses.fetch_add(counted.misses.load(Relaxed), Relaxed);
-        let (notices, mut txn) = (builder.take_notices(), builder.txn(on));
-        let (batch, versions) = (txn.take_batch(), self.next_version()..txn.next_version()?);
-        let changes = divide(batch, self, own_slot, txn.keyspaces()?, versions);
+        let (notices, mut staging) = (builder.take_notices(), builder.staging(on));
+        let (batch, versions) = (staging.take_batch(), self.next_version()..staging.next_version()?);
+        let changes = divide(batch, self, own_slot, staging.keyspaces()?, versions);
         Ok(Run::Done(Finished { evaluated, changes, notices }))
     }
 }
@@ -138,15 +138,15 @@ impl Call<'_> {
                 }
             })
         };
-        builder.txn(on).save();
+        builder.staging(on).save();
         let evaluated =
             if self.forbids_growth { builder.without_growth(on, env, evaluate) } else { evaluate(builder, on) }?;
         let wait = evaluated.wait.filter(|_| !self.is_exec && self.commands[0].spec.flags.has(Flag::Blocking));
         let is_undone = wait.is_some() && self.has_blocked;
         if is_undone {
-            builder.txn(on).undo()
+            builder.staging(on).undo()
         } else {
-            builder.txn(on).keep()
+            builder.staging(on).keep()
         }
         Ok(Evaluated { wait, effects: evaluated.effects && !is_undone, observed: None, ..evaluated })
     }

@@ -155,31 +155,31 @@ pub(super) fn run_command(speculation: &Speculation, ctx: &mut Ctx<'_>, row: &Ro
 }
 
 fn run_or_undo(speculation: &Speculation, ctx: &mut Ctx<'_>, row: &Row, command: &Command) -> Outcome {
-    let depth = ctx.txn()?.savepoints();
-    ctx.txn()?.save();
+    let depth = ctx.staging()?.savepoints();
+    ctx.staging()?.save();
     let outcome = if spans_namespace(command) {
         run_on_namespace(speculation, ctx, row, command)
     } else {
         dispatch::run_row(ctx, row, command)
     };
     if !matches!(outcome, Err(Stop::Engine(_))) {
-        ctx.txn()?.keep();
+        ctx.staging()?.keep();
         return outcome;
     }
-    ctx.txn()?.undo_to(depth);
+    ctx.staging()?.undo_to(depth);
     if speculation.has_missed() { Ok(Reply::Null) } else { outcome }
 }
 
 fn run_on_namespace(speculation: &Speculation, ctx: &mut Ctx<'_>, row: &Row, command: &Command) -> Outcome {
     speculation.require_listing(ctx, command)?;
     speculation.require_whole()?;
-    let writes_before = ctx.txn()?.draft.writes;
+    let writes_before = ctx.staging()?.draft.writes;
     // Settings have no effect within a run, and the gateway has validated them.
     let reply = if row.name == "config|set" { Reply::OK } else { dispatch::run_row(ctx, row, command)? };
     if row.name == "script|flush" {
         speculation.has_flushed_scripts.set(true);
     }
-    let is_empty_flush = row.name.starts_with("flush") && ctx.txn()?.draft.writes == writes_before;
+    let is_empty_flush = row.name.starts_with("flush") && ctx.staging()?.draft.writes == writes_before;
     // Libraries are sent as records, because compiling them again could fail.
     if row.writes && !is_empty_flush && !row.name.starts_with("function|") {
         Operation::record(ctx, command)?;

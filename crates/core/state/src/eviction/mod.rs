@@ -1,7 +1,7 @@
 //! Memory limits and storage quotas. At its limit, a namespace evicts keys or refuses to grow.
 //!
 //! ```text
-//!   CONFIG SET ─▶ Budget, a record of the shard ◀─ each change of a record (Txn::weigh)
+//!   CONFIG SET ─▶ Budget, a record of the shard ◀─ each change of a record (Staging::weigh)
 //!                   │ exceeded
 //!   a command that may write ─▶ victims: a sample of keys, least valuable first ─▶ deletes in the same log entry
 //! ```
@@ -31,8 +31,8 @@ use crate::overlay::{Hit, Merged};
 use crate::proposal::{LeaderContext, ProposalBuilder};
 use crate::records::{Name, Record};
 use crate::reply::{Outcome, fail, fail_with};
+use crate::staging::Staging;
 use crate::sweep::has_garbage;
-use crate::txn::Txn;
 use bytes::Bytes;
 use command::{Command, Flag, Reply};
 use storage::EngineError;
@@ -71,9 +71,9 @@ impl Ctx<'_> {
         if let Some(speculation) = &self.speculation {
             return speculation.fullness.over_quota;
         }
-        let Access::Write(txn) = &self.access else { return None };
+        let Access::Write(staging) = &self.access else { return None };
         let limit = self.env.storage_limit?;
-        txn.overlay.numbers.budget.as_ref()?.size().checked_sub(limit)
+        staging.overlay.numbers.budget.as_ref()?.size().checked_sub(limit)
     }
 
     /// The error line for a `denyoom` command while the shard is full. `usual` is the line for `maxmemory`.
@@ -88,7 +88,7 @@ impl Ctx<'_> {
     }
 }
 
-impl Txn<'_> {
+impl Staging<'_> {
     /// The shard's budget, which is read once per term.
     pub(crate) fn budget(&mut self) -> Result<&mut Budget, EngineError> {
         let budget = &mut self.overlay.numbers.budget;
@@ -159,8 +159,8 @@ impl ProposalBuilder {
     pub fn init_budget(&mut self, on: &mut LeaderContext<'_>, env: Env, budget: &Budget) -> Result<(), EngineError> {
         self.run(on, env, |ctx| {
             if ctx.get(&BUDGET_KEY)?.is_none() {
-                ctx.txn()?.change_budget()?.clone_from(budget);
-                ctx.txn()?.log_budget()?;
+                ctx.staging()?.change_budget()?.clone_from(budget);
+                ctx.staging()?.log_budget()?;
             }
             Ok(Reply::Null)
         })?;
@@ -170,19 +170,19 @@ impl ProposalBuilder {
 
 /// Sets the budget, and counts a small namespace at once.
 pub(crate) fn set_budget(ctx: &mut Ctx<'_>, budget: Budget) -> Outcome<()> {
-    *ctx.txn()?.change_budget()? = budget;
+    *ctx.staging()?.change_budget()? = budget;
     // Garbage must not be counted. If there is any, the background count starts after its deletion.
     if !has_garbage(ctx)? {
-        ctx.txn()?.count_more(COUNTED_AT_ONCE)?;
+        ctx.staging()?.count_more(COUNTED_AT_ONCE)?;
     }
-    Ok(ctx.txn()?.log_budget()?)
+    Ok(ctx.staging()?.log_budget()?)
 }
 
 /// A copy of the shard's budget.
 pub(crate) fn budget(ctx: &mut Ctx<'_>) -> Outcome<Budget> {
     Ok(match &mut ctx.access {
         Access::Read { view, .. } => Budget::read(*view)?,
-        Access::Write(txn) => txn.budget()?.clone(),
+        Access::Write(staging) => staging.budget()?.clone(),
     })
 }
 
@@ -207,7 +207,7 @@ pub(crate) fn admit_all(ctx: &mut Ctx<'_>, commands: &[Command]) -> Outcome<()> 
 }
 
 pub(crate) fn is_full_after_eviction(ctx: &mut Ctx<'_>) -> Outcome<bool> {
-    ctx.full = ctx.txn()?.budget()?.is_exceeded() && !evict(ctx, EVICTED_MAX)?;
+    ctx.full = ctx.staging()?.budget()?.is_exceeded() && !evict(ctx, EVICTED_MAX)?;
     ctx.full |= ctx.speculation.as_ref().map_or_else(|| ctx.over_quota().is_some(), |run| run.fullness.is_full);
     Ok(ctx.full)
 }
@@ -217,7 +217,7 @@ pub(crate) fn is_full_after_eviction(ctx: &mut Ctx<'_>) -> Outcome<bool> {
 fn evict(ctx: &mut Ctx<'_>, max: usize) -> Outcome<bool> {
     let (mut left, effects_before) = (SKIPPED_MAX, ctx.effects_bytes());
     for evicted in 0..max {
-        let budget = ctx.txn()?.budget()?.clone();
+        let budget = ctx.staging()?.budget()?.clone();
         if !budget.is_exceeded() || ctx.effects_bytes().saturating_sub(effects_before) >= EVICTED_BYTES_MAX {
             return Ok(true);
         }
@@ -230,7 +230,7 @@ fn evict(ctx: &mut Ctx<'_>, max: usize) -> Outcome<bool> {
         ctx.vacate(&name, &record)?;
         crate::sites::record(ctx)?;
         ctx.notify(Event::EVICTED, &name)?;
-        ctx.txn()?.change_budget()?.evicted += 1;
+        ctx.staging()?.change_budget()?.evicted += 1;
     }
     Ok(true)
 }
@@ -238,33 +238,33 @@ fn evict(ctx: &mut Ctx<'_>, max: usize) -> Outcome<bool> {
 /// One background step, run when there is no garbage: continues the size count, and evicts. Returns how many records it
 /// processed.
 pub(crate) fn step(ctx: &mut Ctx<'_>, max: usize) -> Outcome<usize> {
-    let (before, has_quota) = (ctx.txn()?.budget()?.clone(), ctx.env.storage_limit.is_some());
+    let (before, has_quota) = (ctx.staging()?.budget()?.clone(), ctx.env.storage_limit.is_some());
     if !before.is_counting() && !has_quota {
         return Ok(0);
     }
-    ctx.txn()?.budget()?.set_has_quota(has_quota);
-    ctx.txn()?.budget()?.all_swept();
-    let counted = ctx.txn()?.count_more(max)?;
+    ctx.staging()?.budget()?.set_has_quota(has_quota);
+    ctx.staging()?.budget()?.all_swept();
+    let counted = ctx.staging()?.count_more(max)?;
     evict(ctx, EVICTED_MAX.min(max))?;
-    let after = ctx.txn()?.budget()?.clone();
+    let after = ctx.staging()?.budget()?.clone();
     if after != before {
-        ctx.txn()?.log_budget()?;
+        ctx.staging()?.log_budget()?;
     }
     Ok(counted + (after.evicted - before.evicted) as usize)
 }
 
 /// Accounts for a collection that became garbage.
 pub(crate) fn discarded(ctx: &mut Ctx<'_>, name: &Name, record: &Record) -> Outcome<()> {
-    if ctx.txn()?.budget()?.counts(name.record()) {
+    if ctx.staging()?.budget()?.counts(name.record()) {
         let bytes = parts_bytes(ctx, name, record, PARTS_READ)?;
-        ctx.txn()?.change_budget()?.discard(bytes);
+        ctx.staging()?.change_budget()?.discard(bytes);
     }
     Ok(())
 }
 
 /// Accounts for a flushed database. Its share of the bytes is estimated from its share of the keys.
 pub(crate) fn flushed(ctx: &mut Ctx<'_>, db: u16) -> Outcome<()> {
-    if !ctx.txn()?.budget()?.is_counting() {
+    if !ctx.staging()?.budget()?.is_counting() {
         return Ok(());
     }
     let mut all = 0;
@@ -272,6 +272,6 @@ pub(crate) fn flushed(ctx: &mut Ctx<'_>, db: u16) -> Outcome<()> {
         all += ctx.count_keys(other)?;
     }
     let part = ctx.count_keys(db)?;
-    ctx.txn()?.change_budget()?.discard_part(part, all);
+    ctx.staging()?.change_budget()?.discard_part(part, all);
     Ok(())
 }

@@ -33,7 +33,7 @@ pub(crate) struct Victims {
 pub(super) fn choose(ctx: &mut Ctx<'_>, budget: &Budget, left: &mut usize) -> Outcome<Option<(Name, Record)>> {
     // Another attempt would draw other keys.
     storage::allow_waiting();
-    let mut victims = ctx.txn()?.overlay.numbers.victims.take().unwrap_or_default();
+    let mut victims = ctx.staging()?.overlay.numbers.victims.take().unwrap_or_default();
     let chosen = match budget.policy {
         Policy::NoEviction => None,
         Policy::AllKeysLru | Policy::VolatileLru | Policy::AllKeysLfu | Policy::VolatileLfu => {
@@ -44,7 +44,7 @@ pub(super) fn choose(ctx: &mut Ctx<'_>, budget: &Budget, left: &mut usize) -> Ou
             sample.into_iter().min_by_key(|(name, record)| worth(ctx, budget.policy, name, record))
         }
     };
-    ctx.txn()?.overlay.numbers.victims = Some(victims);
+    ctx.staging()?.overlay.numbers.victims = Some(victims);
     Ok(chosen)
 }
 

@@ -65,12 +65,12 @@ impl Schedule {
         }
         if let Some(at) = old_ms {
             self.count = self.count.saturating_sub(1);
-            ctx.txn()?.delete(owned(&self.key(at, field)));
+            ctx.staging()?.delete(owned(&self.key(at, field)));
         }
         if let Some(at) = new_ms {
             self.count += 1;
             self.from_ms = self.from_ms.min(at);
-            ctx.txn()?.put(owned(&self.key(at, field)), Bytes::new());
+            ctx.staging()?.put(owned(&self.key(at, field)), Bytes::new());
         }
         Ok(())
     }

@@ -157,7 +157,7 @@ impl Writer {
                 let Some(record) = ctx.get(&key)? else { return Ok(false) };
                 let stored = Stored::decode(&record)?;
                 schedule.change(ctx, field, stored.expire_ms, None)?;
-                ctx.txn()?.delete(owned(&key));
+                ctx.staging()?.delete(owned(&key));
                 s.count = s.count.saturating_sub(1);
                 self.changed = true;
                 stored.unexpired(ctx).is_some()
@@ -262,6 +262,6 @@ fn put_field(
     let unexpired = old.and_then(|old| old.unexpired(ctx));
     let kept = unexpired.as_ref().and_then(|old| old.ordinal);
     let ordinal = next_ordinal.as_mut().map(|next| kept.unwrap_or_else(|| std::mem::replace(next, *next + 1)));
-    ctx.txn()?.put(owned(&key), Stored::encode(value, expire_ms, ordinal));
+    ctx.staging()?.put(owned(&key), Stored::encode(value, expire_ms, ordinal));
     Ok(unexpired.is_none())
 }

@@ -48,7 +48,7 @@ fn rename_key(ctx: &mut Ctx<'_>, cmd: &Command, only_if_free: bool) -> Outcome<b
 
 /// Whether a key's Sub records must lie in its own slot.
 fn may_be_split(ctx: &mut Ctx<'_>) -> Outcome<bool> {
-    Ok(ctx.env.is_partial() || ctx.speculation.is_some() || ctx.txn()?.overlay.numbers.conversion.is_some())
+    Ok(ctx.env.is_partial() || ctx.speculation.is_some() || ctx.staging()?.overlay.numbers.conversion.is_some())
 }
 
 pub(super) fn rename(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
@@ -139,14 +139,14 @@ fn duplicate(ctx: &mut Ctx<'_>, from: &Name, record: &Record, to: &Name, target:
     if record.head.kind == Type::Stream {
         streams::retain_live(from, record, &mut parts)?;
     }
-    let fresh = Home { slot: to.slot(), version: ctx.txn()?.allocate_version()? };
+    let fresh = Home { slot: to.slot(), version: ctx.staging()?.allocate_version()? };
     let prefix = records::sub_prefix(to.keyspace(), fresh.slot, fresh.version);
     ctx.replace(to, target, record.head, &[&fresh.encode(), &record.body[Home::LEN..]])?;
     for (suffix, value) in parts {
         let mut key = Vec::with_capacity(prefix.len() + suffix.len());
         key.extend_from_slice(&prefix);
         key.extend_from_slice(&suffix);
-        ctx.txn()?.put(key.into(), value);
+        ctx.staging()?.put(key.into(), value);
     }
     Ok(())
 }

@@ -64,7 +64,7 @@ pub(super) fn swapdb(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
         // Watched keys that exist before or after have changed.
         touch_watched(ctx, first)?;
         touch_watched(ctx, second)?;
-        ctx.txn()?.swap_keyspaces(first, second)?;
+        ctx.staging()?.swap_keyspaces(first, second)?;
         touch_watched(ctx, first)?;
         touch_watched(ctx, second)?;
     }
@@ -87,18 +87,18 @@ fn flush(ctx: &mut Ctx<'_>, db: u16) -> Outcome<()> {
     }
     touch_watched(ctx, db)?;
     eviction::flushed(ctx, db)?;
-    ctx.txn()?.replace_keyspace(db)?;
+    ctx.staging()?.replace_keyspace(db)?;
     crate::sites::note_flush(ctx, db)
 }
 
 /// Invalidates the watches on a database's existing keys, and wakes all of its blocked clients.
 fn touch_watched(ctx: &mut Ctx<'_>, db: u16) -> Outcome<()> {
     let keyspace = ctx.keyspace(db)?;
-    ctx.txn()?.touch_all(db);
-    for key in ctx.txn()?.watches.watched_in(db) {
+    ctx.staging()?.touch_all(db);
+    for key in ctx.staging()?.watches.watched_in(db) {
         let Some(value) = ctx.get(Name::new(db, keyspace, &key).record())? else { continue };
         let expired = Record::decode(&value)?.expired(ctx.env.now_ms);
-        let watches = &mut ctx.txn()?.watches;
+        let watches = &mut ctx.staging()?.watches;
         if expired { watches.touch_expired(db, &key) } else { watches.touch(db, &key) }
     }
     Ok(())

@@ -11,7 +11,7 @@ use command::{Command, Reply};
 /// Takes `notify-keyspace-events`, `maxmemory`, `maxmemory-policy`, `maxmemory-samples` and `shards` (how many shards
 /// share the limit), each with a value.
 pub(super) fn set(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
-    let before = ctx.txn()?.budget()?.clone();
+    let before = ctx.staging()?.budget()?.clone();
     let mut budget = before.clone();
     let (mut limit, mut shards) = (budget.limit, budget.shards);
     for pair in cmd.args[2..].chunks(2) {
@@ -19,7 +19,7 @@ pub(super) fn set(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
         let number = integer(value).and_then(|n| u64::try_from(n).ok());
         match (number, Policy::named(value)) {
             _ if is(name, "notify-keyspace-events") => match NotifyFlags::parse(&String::from_utf8_lossy(value)) {
-                Ok(notified) => ctx.txn()?.set_notified(notified),
+                Ok(notified) => ctx.staging()?.set_notified(notified),
                 Err(why) => return fail(why),
             },
             (Some(bytes), _) if is(name, "maxmemory") => limit = bytes,
@@ -46,7 +46,7 @@ pub(super) fn get(ctx: &mut Ctx<'_>, _: &Command) -> Outcome {
     let budget = eviction::budget(ctx)?;
     let notified = match &mut ctx.access {
         Access::Read { view, .. } => NotifyFlags::read(*view)?,
-        Access::Write(txn) => txn.notified()?,
+        Access::Write(staging) => staging.notified()?,
     };
     let pair = |name: &str, value: String| (Reply::bulk(name.as_bytes()), Reply::Bulk(value.into()));
     Ok(Reply::Map(vec![

@@ -76,7 +76,7 @@ impl Spilled {
     /// Deletes the records at some indexes.
     pub(super) fn delete(&self, ctx: &mut Ctx<'_>, indexes: impl IntoIterator<Item = u64>) -> Outcome<()> {
         for index in indexes {
-            ctx.txn()?.delete(owned(&self.key(index)));
+            ctx.staging()?.delete(owned(&self.key(index)));
         }
         Ok(())
     }
@@ -113,7 +113,7 @@ impl Spilled {
 
     fn write(&self, ctx: &mut Ctx<'_>, start: u64, elements: impl IntoIterator<Item = Bytes>) -> Outcome<()> {
         for (index, element) in (start..).zip(elements) {
-            ctx.txn()?.put(owned(&self.key(index)), element);
+            ctx.staging()?.put(owned(&self.key(index)), element);
         }
         Ok(())
     }

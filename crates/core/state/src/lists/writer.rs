@@ -87,7 +87,7 @@ impl Writer {
         self.bytes = self.bytes - old.len() as u64 + element.len() as u64;
         match &mut self.body {
             Body::Inline(items) => items[at as usize] = element.clone(),
-            Body::Spilled(s) => ctx.txn()?.put(owned(&s.key(s.runs.index(at)?)), element.clone()),
+            Body::Spilled(s) => ctx.staging()?.put(owned(&s.key(s.runs.index(at)?)), element.clone()),
         }
         self.spill_if_large(ctx)
     }

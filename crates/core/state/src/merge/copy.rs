@@ -136,18 +136,18 @@ impl ProposalBuilder {
     ) -> Result<Receipt, EngineError> {
         let mut receipt = Receipt::Stored;
         self.run(on, env, |ctx| {
-            let txn = ctx.txn()?;
-            let next = Received::expected(txn, number, mark)?;
+            let staging = ctx.staging()?;
+            let next = Received::expected(staging, number, mark)?;
             let continues = |last: &Received| last.mark.is_of(mark) && next == Received { mark, ..last.clone() };
-            match Received::read(txn)? {
+            match Received::read(staging)? {
                 Some(last) if continues(&last) && last.mark.part >= mark.part => {}
                 Some(last) if continues(&last) && last.mark.part + 1 == mark.part => store(ctx, &next, slots, part)?,
                 _ if mark.part != 1 => receipt = Receipt::Void,
                 // The size count does not advance beside garbage.
-                None if can_absorb(txn)? && txn.budget()?.is_complete() => store(ctx, &next, slots, part)?,
+                None if can_absorb(staging)? && staging.budget()?.is_complete() => store(ctx, &next, slots, part)?,
                 None => receipt = Receipt::Busy,
                 Some(_) => {
-                    txn.delete(Bytes::from_static(&RECEIVED_KEY));
+                    staging.delete(Bytes::from_static(&RECEIVED_KEY));
                     receipt = Receipt::Busy;
                 }
             }
@@ -158,18 +158,18 @@ impl ProposalBuilder {
 
     /// Leaves the records of a copy to background deletion.
     pub fn drop_copy(&mut self, on: &mut LeaderContext<'_>) {
-        self.txn(on).delete(Bytes::from_static(&RECEIVED_KEY));
+        self.staging(on).delete(Bytes::from_static(&RECEIVED_KEY));
     }
 }
 
 fn store(ctx: &mut Ctx<'_>, received: &Received, slots: SlotRange, part: Batch) -> Outcome<()> {
-    ctx.txn()?.put(Bytes::from_static(&RECEIVED_KEY), received.encode());
+    ctx.staging()?.put(Bytes::from_static(&RECEIVED_KEY), received.encode());
     let mut keyspaces = BTreeSet::new();
     // The source may be deleting slots that it gave away.
     for op in part.ops.into_iter().filter(|op| slot_of_record(first_key(op)).is_some_and(|slot| slots.contains(slot))) {
         let keyspace = ctx.keyspace(keyspace_of_record(first_key(&op)).unwrap_or(0) as u16)?;
         if keyspaces.insert(keyspace) {
-            ctx.txn()?.put_garbage(records::garbage_slots(keyspace, slots));
+            ctx.staging()?.put_garbage(records::garbage_slots(keyspace, slots));
         }
         match moved(op, keyspace) {
             Op::Put(key, value) => write(ctx, key, Some(value))?,
@@ -182,17 +182,17 @@ fn store(ctx: &mut Ctx<'_>, received: &Received, slots: SlotRange, part: Batch) 
 
 /// Writes a record and the index records that point to it.
 fn write(ctx: &mut Ctx<'_>, key: Bytes, value: Option<Bytes>) -> Outcome<()> {
-    let txn = ctx.txn()?;
+    let staging = ctx.staging()?;
     if key[0] != Kind::Sub as u8 {
-        let (old, matcher) = (txn.get(&key)?, txn.matcher()?);
+        let (old, matcher) = (staging.get(&key)?, staging.matcher()?);
         let indexes =
             |value: &Option<Bytes>| value.as_ref().map_or(Ok([None, None]), |it| index_keys(matcher, &key, it));
         for (old, new) in indexes(&old)?.into_iter().zip(indexes(&value)?).filter(|(old, new)| old != new) {
-            old.into_iter().for_each(|index| txn.delete(index));
-            new.into_iter().for_each(|index| txn.put(index, Bytes::new()));
+            old.into_iter().for_each(|index| staging.delete(index));
+            new.into_iter().for_each(|index| staging.put(index, Bytes::new()));
         }
     }
-    txn.write_uncharged(key, value);
+    staging.write_uncharged(key, value);
     Ok(())
 }
 

@@ -9,7 +9,7 @@
 use crate::env::Env;
 use crate::proposal::{Evaluated, LeaderContext, ProposalBuilder};
 use crate::records::{Kind, damaged};
-use crate::txn::Txn;
+use crate::staging::Staging;
 use bytes::Bytes;
 use command::Reply;
 use stdx::codec::{DecodeError, Put, Reader};
@@ -46,13 +46,13 @@ impl Header {
         view.get(HEADER_KEY)?.map(decode).transpose().map_err(|_| damaged("a standby's checkpoint does not decode"))
     }
 
-    fn write(self, txn: &mut Txn<'_>) {
+    fn write(self, staging: &mut Staging<'_>) {
         let mut value = Vec::new();
         value.put_u32(self.restore);
         value.put_u32(self.epoch);
         value.put_u64(self.sequence);
         value.put_u64(self.time_ms);
-        txn.put(Bytes::from_static(HEADER_KEY), value.into());
+        staging.put(Bytes::from_static(HEADER_KEY), value.into());
     }
 }
 
@@ -79,14 +79,14 @@ impl ProposalBuilder {
         env: Env,
         action: Action,
     ) -> Result<Evaluated, EngineError> {
-        self.run(on, env, |ctx| Ok(perform(ctx.txn()?, action)?))
+        self.run(on, env, |ctx| Ok(perform(ctx.staging()?, action)?))
     }
 }
 
-fn perform(txn: &mut Txn<'_>, action: Action) -> Result<Reply, EngineError> {
-    let stored = Header::read(txn)?.unwrap_or_default();
+fn perform(staging: &mut Staging<'_>, action: Action) -> Result<Reply, EngineError> {
+    let stored = Header::read(staging)?.unwrap_or_default();
     match action {
-        Action::Fence(new) => return fence(txn, stored, new),
+        Action::Fence(new) => return fence(staging, stored, new),
         Action::Save(new, _) if (new.restore, new.epoch) != (stored.restore, stored.epoch) => return Ok(SUPERSEDED),
         Action::Save(new, payloads) if new > stored => {
             let mut r = Reader::new(payloads);
@@ -94,37 +94,37 @@ fn perform(txn: &mut Txn<'_>, action: Action) -> Result<Reply, EngineError> {
                 return Ok(Reply::error("ERR the checkpoint does not decode"));
             };
             for (key, value) in PAYLOAD_KEYS.into_iter().zip([position, system]).filter(|(_, v)| !v.is_empty()) {
-                txn.put(Bytes::from_static(key), value);
+                staging.put(Bytes::from_static(key), value);
             }
-            new.write(txn);
+            new.write(staging);
         }
         Action::Time(restore) => {
             let time_ms = if restore == stored.restore { stored.time_ms } else { 0 };
             return Ok(Reply::unsigned(time_ms));
         }
-        Action::Clear(restore) if restore == stored.restore => clear(txn),
+        Action::Clear(restore) if restore == stored.restore => clear(staging),
         Action::Save(..) | Action::Clear(_) => {}
     }
     Ok(Reply::OK)
 }
 
-fn fence(txn: &mut Txn<'_>, stored: Header, new: Header) -> Result<Reply, EngineError> {
+fn fence(staging: &mut Staging<'_>, stored: Header, new: Header) -> Result<Reply, EngineError> {
     if (new.restore, new.epoch) < (stored.restore, stored.epoch) {
         return Ok(SUPERSEDED);
     }
     if new.restore > stored.restore {
-        clear(txn);
-        new.write(txn);
+        clear(staging);
+        new.write(staging);
     } else if new.epoch > stored.epoch {
-        Header { time_ms: stored.time_ms, ..new }.write(txn);
+        Header { time_ms: stored.time_ms, ..new }.write(staging);
     }
     let mut payloads = Vec::new();
     for key in PAYLOAD_KEYS {
-        payloads.put_bytes(&Txn::get(txn, key)?.unwrap_or_default());
+        payloads.put_bytes(&Staging::get(staging, key)?.unwrap_or_default());
     }
     Ok(Reply::Bulk(payloads.into()))
 }
 
-fn clear(txn: &mut Txn<'_>) {
-    PAYLOAD_KEYS.into_iter().chain([HEADER_KEY]).for_each(|key| txn.delete(Bytes::from_static(key)));
+fn clear(staging: &mut Staging<'_>) {
+    PAYLOAD_KEYS.into_iter().chain([HEADER_KEY]).for_each(|key| staging.delete(Bytes::from_static(key)));
 }

@@ -8,7 +8,7 @@ use crate::conversion;
 use crate::records::coordination::{Current, HEAD_KEY, Head, attached_key, current_key, former_key, user_key};
 use crate::records::privacy::{Tag, tagged_key};
 use crate::records::{self, Kind, Record};
-use crate::txn::decode_number;
+use crate::staging::decode_number;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;

@@ -117,15 +117,15 @@ pub(super) fn keep(ctx: &mut Ctx<'_>, sha: Sha, body: &[u8], loaded: bool) -> Ou
     }
     let number = index.next();
     index.insert(number, Kept { sha, origin, bytes: body.len() });
-    let txn = ctx.txn()?;
-    txn.overlay.numbers.scripts = Some(index);
+    let staging = ctx.staging()?;
+    staging.overlay.numbers.scripts = Some(index);
     for old in gone {
-        txn.delete(Bytes::copy_from_slice(&records::script_key(old.0)));
+        staging.delete(Bytes::copy_from_slice(&records::script_key(old.0)));
     }
     let mut value = vec![if loaded { FROM_LOAD } else { FROM_EVAL }];
     value.extend_from_slice(&number.to_be_bytes());
     value.extend_from_slice(body);
-    txn.put(Bytes::copy_from_slice(&records::script_key(sha.0)), value.into());
+    staging.put(Bytes::copy_from_slice(&records::script_key(sha.0)), value.into());
 
     Ok(())
 }
@@ -144,17 +144,17 @@ fn sha_of_key(key: &[u8]) -> Outcome<Sha> {
 /// Deletes every script.
 pub(super) fn flush(ctx: &mut Ctx<'_>) -> Outcome<()> {
     let index = take_index(ctx)?;
-    let txn = ctx.txn()?;
-    txn.overlay.numbers.scripts = Some(ScriptIndex::default());
+    let staging = ctx.staging()?;
+    staging.overlay.numbers.scripts = Some(ScriptIndex::default());
     for kept in index.scripts.values() {
-        txn.delete(Bytes::copy_from_slice(&records::script_key(kept.sha.0)));
+        staging.delete(Bytes::copy_from_slice(&records::script_key(kept.sha.0)));
     }
     Ok(())
 }
 
 /// Takes the index out of the overlay. A leader builds it from the records on first use.
 fn take_index(ctx: &mut Ctx<'_>) -> Outcome<ScriptIndex> {
-    if let Some(index) = ctx.txn()?.overlay.numbers.scripts.take() {
+    if let Some(index) = ctx.staging()?.overlay.numbers.scripts.take() {
         return Ok(index);
     }
     let (start, end) = records::script_range();

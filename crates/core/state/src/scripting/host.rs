@@ -102,10 +102,10 @@ impl Caller<'_, '_> {
         }
         self.wrote |= spec.is_write();
         if spec.flags.has(Flag::DenyOom)
-            && let Ok(txn) = self.ctx.txn()
-            && !txn.draft.script_adds
+            && let Ok(staging) = self.ctx.staging()
+            && !staging.draft.script_adds
         {
-            txn.draft.script_adds = !command.is_read_form();
+            staging.draft.script_adds = !command.is_read_form();
         }
         Ok(command)
     }
@@ -150,7 +150,7 @@ impl Caller<'_, '_> {
         let count =
             |served: &Served| served.server.receivers(served.namespace, &channel, origin == Origin::ShardPublish);
         let receivers = self.served.as_ref().map_or(0, count);
-        self.ctx.txn()?.publish(Notice { channel, payload, origin });
+        self.ctx.staging()?.publish(Notice { channel, payload, origin });
         Ok(Reply::Integer(receivers as i64))
     }
 
@@ -193,6 +193,6 @@ fn data_stats(ctx: &mut Ctx<'_>, counts_keys: bool) -> Outcome<DataStats> {
         cross_shard::require_all_shards(ctx)?;
     }
     let (mut expiring, held, now_ms) = (ExpiryCount::default(), ctx.held()?, ctx.env.now_ms);
-    while counts_keys && expiring.entries() < EXPIRY_ENTRIES_MAX && !expiring.step(&*ctx.txn()?, held, now_ms)? {}
+    while counts_keys && expiring.entries() < EXPIRY_ENTRIES_MAX && !expiring.step(&*ctx.staging()?, held, now_ms)? {}
     DataStats::of(ctx, counts_keys.then_some(&expiring))
 }

@@ -129,16 +129,16 @@ pub(super) fn replace(ctx: &mut Ctx<'_>, old: &[Library], new: &[Library]) -> Ou
     {
         return fail("ERR the limit is 1024 libraries or 16 MiB of their code; remove one with FUNCTION DELETE");
     }
-    let txn = ctx.txn()?;
+    let staging = ctx.staging()?;
     for library in old {
-        txn.delete(records::library_key(library.name.as_bytes()));
-        library.functions.iter().for_each(|f| txn.delete(records::function_key(f.name.as_bytes())));
+        staging.delete(records::library_key(library.name.as_bytes()));
+        library.functions.iter().for_each(|f| staging.delete(records::function_key(f.name.as_bytes())));
     }
     for library in new {
-        txn.put(records::library_key(library.name.as_bytes()), library.encode());
+        staging.put(records::library_key(library.name.as_bytes()), library.encode());
         for function in &library.functions {
             let name = Bytes::copy_from_slice(library.name.as_bytes());
-            txn.put(records::function_key(function.name.as_bytes()), name);
+            staging.put(records::function_key(function.name.as_bytes()), name);
         }
     }
     Ok(())

@@ -212,7 +212,7 @@ fn run(ctx: &mut Ctx<'_>, scripts: &mut Scripts, target: Target<'_>, call: &Call
         );
     }
     let env = ctx.env;
-    ctx.txn()?.save();
+    ctx.staging()?.save();
     let seed = ctx.rng.next_u64() as u32;
     let slot = call.keys.first().map(|key| slot_of(key));
     let (writes, user) = (call.writes && !flags.no_writes, scripts.user.clone());
@@ -236,11 +236,11 @@ fn run(ctx: &mut Ctx<'_>, scripts: &mut Scripts, target: Target<'_>, call: &Call
     match (ran, failure) {
         (_, Some(error)) => Err(Stop::Engine(error)),
         (Ran::Reply(reply), None) => {
-            ctx.txn()?.keep();
+            ctx.staging()?.keep();
             Ok(reply)
         }
         (Ran::Ended(why), None) => {
-            ctx.txn()?.undo();
+            ctx.staging()?.undo();
             scripts.rest();
             if let (Ended::Time, None, Some(served)) = (why, &throttled, &scripts.served) {
                 served.server.timed_out(served.namespace, scripts.user.as_deref());
@@ -248,7 +248,7 @@ fn run(ctx: &mut Ctx<'_>, scripts: &mut Scripts, target: Target<'_>, call: &Call
             fail_with(throttled.filter(|_| why == Ended::Time).unwrap_or_else(|| why.to_string()))
         }
         (Ran::Halted, None) => {
-            ctx.txn()?.undo();
+            ctx.staging()?.undo();
             fail("ERR the script was ended; nothing was written")
         }
     }

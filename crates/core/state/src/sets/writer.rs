@@ -53,7 +53,7 @@ impl Writer {
                 }
             }
             Reader::Spilled(s) => {
-                ctx.txn()?.put(owned(&s.key(member)), Bytes::new());
+                ctx.staging()?.put(owned(&s.key(member)), Bytes::new());
                 s.count += 1;
             }
         }
@@ -85,7 +85,7 @@ impl Writer {
                 let key = s.key(member);
                 let found = ctx.get(&key)?.is_some();
                 if found {
-                    ctx.txn()?.delete(owned(&key));
+                    ctx.staging()?.delete(owned(&key));
                     s.count = s.count.saturating_sub(1);
                 }
                 found
@@ -110,7 +110,7 @@ impl Writer {
         let home = self.key.new_home(ctx)?;
         let spilled = Spilled::new(&self.key.name, home, members.len() as u64);
         for member in std::mem::take(members) {
-            ctx.txn()?.put(owned(&spilled.key(&member)), Bytes::new());
+            ctx.staging()?.put(owned(&spilled.key(&member)), Bytes::new());
         }
         self.body = Reader::Spilled(spilled);
         Ok(())

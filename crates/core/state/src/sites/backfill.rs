@@ -16,7 +16,7 @@ use crate::sweep::living;
 
 /// Returns whether more can be done.
 pub(super) fn step(ctx: &mut Ctx<'_>, max: usize) -> Outcome<bool> {
-    let Some(before) = ctx.txn()?.site().progress.backfill.clone() else { return Ok(false) };
+    let Some(before) = ctx.staging()?.site().progress.backfill.clone() else { return Ok(false) };
     let scanned = records::scan(ctx, (&before.next[..]).max(&[Kind::Tag as u8]), &[Kind::Meta as u8 + 1], max)?;
     let (mut after, mut obstacle) = (scanned.next.map(|next| Backfill { next, position: 0 }), None);
     let full = ctx.effects_bytes() + STEP_BYTES;
@@ -36,12 +36,12 @@ pub(super) fn step(ctx: &mut Ctx<'_>, max: usize) -> Outcome<bool> {
             break;
         }
     }
-    ctx.txn()?.site().obstacle = obstacle;
+    ctx.staging()?.site().obstacle = obstacle;
     if after.is_none() {
         settings::note_existing(ctx)?;
     }
     if after != Some(before) {
-        ctx.txn()?.change_progress(|progress| progress.backfill = after);
+        ctx.staging()?.change_progress(|progress| progress.backfill = after);
     }
     Ok(obstacle.is_none())
 }
@@ -52,7 +52,7 @@ fn fill(ctx: &mut Ctx<'_>, name: &Name, visible: Record, from: u32) -> Outcome<R
         ctx.remove_expired(name, &visible)?;
         return record(ctx).map(|()| Ok(None));
     }
-    let (mut cells, dot, now) = (KeyCells::of_key(ctx, name)?, ctx.txn()?.site().next_dot(), ctx.env.now_ms);
+    let (mut cells, dot, now) = (KeyCells::of_key(ctx, name)?, ctx.staging()?.site().next_dot(), ctx.env.now_ms);
     cells.head.set_deadline(dot, now, visible.head.expire_ms);
     let rest = match COLLECTIONS.iter().position(|kind| *kind == visible.head.kind) {
         Some(collection) => copy_members(ctx, &mut cells, dot, (collection, name, &visible), from)?,

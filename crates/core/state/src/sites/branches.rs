@@ -98,10 +98,10 @@ impl Branches {
 
 /// Lets a shard use branches from now on.
 pub(super) fn enable(ctx: &mut Ctx<'_>) -> Outcome<()> {
-    let txn = ctx.txn()?;
-    let numbering = txn.site().numbering;
-    if !txn.site().progress.branches.are_enabled() {
-        txn.change_progress(|progress| {
+    let staging = ctx.staging()?;
+    let numbering = staging.site().numbering;
+    if !staging.site().progress.branches.are_enabled() {
+        staging.change_progress(|progress| {
             progress.branches.list.push(Branch::default());
             progress.branches.begin(numbering.epoch, numbering.last);
         });
@@ -112,7 +112,7 @@ pub(super) fn enable(ctx: &mut Ctx<'_>) -> Outcome<()> {
 /// Joins the tentative branches once every other site has read the feed of the last one, and this shard has what they had then.
 /// Returns whether it did.
 pub(super) fn join_confirmed(ctx: &mut Ctx<'_>) -> Outcome<bool> {
-    let progress = ctx.txn()?.site().progress.clone();
+    let progress = ctx.staging()?.site().progress.clone();
     let (Progress { branches, membership, .. }, stable) = (&*progress, progress.stable_number());
     if !branches.tentative_after().is_some_and(|start| start < stable && branches.caught_up_at <= stable) {
         return Ok(false);
@@ -122,7 +122,7 @@ pub(super) fn join_confirmed(ctx: &mut Ctx<'_>) -> Outcome<bool> {
     for branch in branches.list.iter().filter(|branch| is_tentative(branch.id)) {
         store(ctx, Join { site: membership.site, from: branch.id, into, slots: membership.slots })?;
     }
-    ctx.txn()?.change_progress(|progress| progress.branches.list = vec![Branch { id: into, start: 0 }]);
+    ctx.staging()?.change_progress(|progress| progress.branches.list = vec![Branch { id: into, start: 0 }]);
     Ok(true)
 }
 
@@ -142,7 +142,7 @@ pub(super) fn observe(ctx: &mut Ctx<'_>, dot: Dot) -> Outcome<()> {
 /// Stops continuing the branches of `site`, if that is the shard's own, up to the last one that has gone on elsewhere.
 /// `has_forked` gets a branch, and its last number here.
 fn leave_forked(ctx: &mut Ctx<'_>, site: SiteId, has_forked: impl Fn(BranchId, u64) -> bool) -> Outcome<()> {
-    let own = ctx.txn()?.site();
+    let own = ctx.staging()?.site();
     if site != own.progress.membership.site {
         return Ok(());
     }
@@ -150,7 +150,7 @@ fn leave_forked(ctx: &mut Ctx<'_>, site: SiteId, has_forked: impl Fn(BranchId, u
     let forked = (0..list.len()).rfind(|at| has_forked(list[*at].id, list.get(at + 1).map_or(last, |next| next.start)));
     let Some(forked) = forked else { return Ok(()) };
     let random = ctx.rng.next_u64();
-    ctx.txn()?.change_progress(|progress| {
+    ctx.staging()?.change_progress(|progress| {
         progress.branches.list.drain(..=forked);
         if progress.branches.list.is_empty() {
             progress.branches.begin(random, last);
@@ -166,11 +166,11 @@ fn store(ctx: &mut Ctx<'_>, join: Join) -> Outcome<bool> {
         return Ok(false);
     }
     joins.push(join);
-    let txn = ctx.txn()?;
-    let number = txn.site().next_dot().number;
-    txn.put(joins_key(join.site, join.from), Joins { joins }.encode_to_vec().into());
-    txn.put(logged_join_key(number), join.encode_to_vec().into());
-    txn.change_progress(|progress| progress.horizon.join(join));
+    let staging = ctx.staging()?;
+    let number = staging.site().next_dot().number;
+    staging.put(joins_key(join.site, join.from), Joins { joins }.encode_to_vec().into());
+    staging.put(logged_join_key(number), join.encode_to_vec().into());
+    staging.change_progress(|progress| progress.horizon.join(join));
     Ok(true)
 }
 

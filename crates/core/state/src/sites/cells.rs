@@ -8,8 +8,8 @@ use super::records::{self, COLLECTIONS, Place, Stored, Summary, index_key};
 use crate::ctx::Ctx;
 use crate::records::{Kind, Name, Record, Type, damaged, successor};
 use crate::reply::Outcome;
+use crate::staging::Staging;
 use crate::strings;
-use crate::txn::Txn;
 use bytes::Bytes;
 use crdt::{Cell, Dot, NUMBER_BYTES_MAX, SiteId};
 
@@ -51,7 +51,7 @@ pub(super) struct KeyCells {
 
 impl KeyCells {
     pub fn open(ctx: &mut Ctx<'_>, place: Place) -> Outcome<KeyCells> {
-        let progress = ctx.txn()?.site().progress.clone();
+        let progress = ctx.staging()?.site().progress.clone();
         KeyCells::read(ctx, &progress, place)
     }
 
@@ -173,15 +173,15 @@ impl KeyCells {
         *live = (*live + u64::from(cell.has_value()))
             .checked_sub(was_live.into())
             .ok_or_else(|| damaged("an uncounted member cell"))?;
-        let txn = ctx.txn()?;
-        let new = Stored { number: move_in_feed(txn, &key, old.number, holder), cell };
+        let staging = ctx.staging()?;
+        let new = Stored { number: move_in_feed(staging, &key, old.number, holder), cell };
         move_tombstone(
-            txn,
+            staging,
             &key,
             tombstone_number(&old, Summary::default()),
             tombstone_number(&new, Summary::default()),
         );
-        txn.put(key, new.encode(Summary::default()));
+        staging.put(key, new.encode(Summary::default()));
         Ok(Some(new.cell))
     }
 
@@ -205,10 +205,10 @@ impl KeyCells {
         if let Some(next) = scanned.next {
             let chore = self.place.as_kind(Kind::Chore);
             // An earlier chore of the key keeps the members that it has yet to visit.
-            let (next, txn) = (ctx.get(&chore)?.into_iter().fold(next, Ord::min), ctx.txn()?);
-            let first = &mut txn.site().first_chore;
+            let (next, staging) = (ctx.get(&chore)?.into_iter().fold(next, Ord::min), ctx.staging()?);
+            let first = &mut staging.site().first_chore;
             *first = Some(first.take().filter(|first| *first < chore).unwrap_or(chore.clone()));
-            txn.put(chore, next);
+            staging.put(chore, next);
         }
         Ok(live)
     }
@@ -225,15 +225,15 @@ impl KeyCells {
         }
         debug_assert!(self.summary.live.iter().sum::<u64>() <= self.summary.members, "every live member has a cell");
         self.head.winner_mut().into_iter().for_each(|winner| winner.truncate(KEPT_BYTES));
-        let (txn, (old, old_summary), key) = (ctx.txn()?, &self.stored, self.place.0.clone());
+        let (staging, (old, old_summary), key) = (ctx.staging()?, &self.stored, self.place.0.clone());
         let is_news = self.head != old.cell || (old.number == 0 && self.has_members());
         if !is_news && (self.summary == *old_summary || old.number == 0) {
             return Ok(());
         }
-        let number = if is_news { move_in_feed(txn, &key, old.number, holder) } else { old.number };
+        let number = if is_news { move_in_feed(staging, &key, old.number, holder) } else { old.number };
         let new = Stored { number, cell: self.head };
-        move_tombstone(txn, &key, tombstone_number(old, *old_summary), tombstone_number(&new, self.summary));
-        txn.put(key, new.encode(self.summary));
+        move_tombstone(staging, &key, tombstone_number(old, *old_summary), tombstone_number(&new, self.summary));
+        staging.put(key, new.encode(self.summary));
         Ok(())
     }
 }
@@ -251,35 +251,35 @@ fn tombstone_number(stored: &Stored, summary: Summary) -> Option<u64> {
 }
 
 /// Moves a cell to the end of the feed, and returns its number.
-fn move_in_feed(txn: &mut Txn<'_>, key: &Bytes, old: u64, holder: Option<Holder>) -> u64 {
-    let number = txn.site().next_dot().number;
+fn move_in_feed(staging: &mut Staging<'_>, key: &Bytes, old: u64, holder: Option<Holder>) -> u64 {
+    let number = staging.site().next_dot().number;
     assert!(old < number, "a site never uses a number twice");
     if old > 0 {
-        txn.delete(index_key(Kind::Feed, old, key));
+        staging.delete(index_key(Kind::Feed, old, key));
     }
-    txn.put(
+    staging.put(
         index_key(Kind::Feed, number, key),
         [&holder.unwrap_or(Holder::NOBODY).0.to_be_bytes()[..], key].concat().into(),
     );
     number
 }
 
-fn move_tombstone(txn: &mut Txn<'_>, key: &Bytes, old: Option<u64>, new: Option<u64>) {
+fn move_tombstone(staging: &mut Staging<'_>, key: &Bytes, old: Option<u64>, new: Option<u64>) {
     if let Some(old) = old.filter(|_| old != new) {
-        txn.delete(index_key(Kind::Tombstone, old, key));
+        staging.delete(index_key(Kind::Tombstone, old, key));
     }
     if let Some(new) = new.filter(|_| old != new) {
-        let (index, first) = (index_key(Kind::Tombstone, new, key), &mut txn.site().first_tombstone);
+        let (index, first) = (index_key(Kind::Tombstone, new, key), &mut staging.site().first_tombstone);
         if index < *first {
             first.clone_from(&index);
         }
-        txn.put(index, key.clone());
+        staging.put(index, key.clone());
     }
 }
 
 /// Deletes a cell with its records in the indexes.
-pub(super) fn delete_cell(txn: &mut Txn<'_>, key: Bytes, number: u64) {
-    txn.delete(index_key(Kind::Feed, number, &key));
-    txn.delete(index_key(Kind::Tombstone, number, &key));
-    txn.delete(key);
+pub(super) fn delete_cell(staging: &mut Staging<'_>, key: Bytes, number: u64) {
+    staging.delete(index_key(Kind::Feed, number, &key));
+    staging.delete(index_key(Kind::Tombstone, number, &key));
+    staging.delete(key);
 }

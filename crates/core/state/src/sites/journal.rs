@@ -126,7 +126,7 @@ impl Journal {
 
 /// Evaluates a command that may write.
 pub(crate) fn run_command(ctx: &mut Ctx<'_>, row: &Row, cmd: &Command) -> Outcome {
-    let (progress, setting) = (&ctx.txn()?.site().progress, settings::changed_by(row.name));
+    let (progress, setting) = (&ctx.staging()?.site().progress, settings::changed_by(row.name));
     // A script's commands come here one by one.
     if row.led && setting.is_none() {
         return dispatch::run_row(ctx, row, cmd);
@@ -139,7 +139,7 @@ pub(crate) fn run_command(ctx: &mut Ctx<'_>, row: &Row, cmd: &Command) -> Outcom
         || matches!(row.name, "del" | "unlink" | "expire" | "pexpire" | "sadd" | "srem" | "zadd" | "zincrby" | "zrem");
     let is_guarded = !names_its_cells || cmd.size_bytes() > SMALL_COMMAND_BYTES;
     if is_guarded {
-        ctx.txn()?.save();
+        ctx.staging()?.save();
     }
     let (outcome, edits) = (dispatch::run_row(ctx, row, cmd), ctx.journal.take());
     let recorded = match (&outcome, setting) {
@@ -148,7 +148,7 @@ pub(crate) fn run_command(ctx: &mut Ctx<'_>, row: &Row, cmd: &Command) -> Outcom
         _ => edits.into_iter().try_for_each(|edit| record_edit(ctx, edit, is_guarded)),
     };
     if is_guarded {
-        if recorded.is_ok() { ctx.txn()?.keep() } else { ctx.txn()?.undo() }
+        if recorded.is_ok() { ctx.staging()?.keep() } else { ctx.staging()?.undo() }
     }
     recorded.and(outcome)
 }
@@ -161,7 +161,7 @@ pub(crate) fn record(ctx: &mut Ctx<'_>) -> Outcome<()> {
 /// Only a guarded edit can be undone, and so be refused.
 fn record_edit(ctx: &mut Ctx<'_>, edit: Edit, is_guarded: bool) -> Outcome<()> {
     let mut cells = KeyCells::of_key(ctx, &edit.name)?;
-    let (now, site) = (ctx.env.now_ms, ctx.txn()?.site());
+    let (now, site) = (ctx.env.now_ms, ctx.staging()?.site());
     // During the backfill, a cell may lack the value that an increment builds on.
     let (dot, increment) = (site.next_dot(), edit.increment.filter(|_| site.progress.backfill.is_none()));
     let progress = site.progress.clone();
@@ -284,7 +284,7 @@ pub(crate) fn incremented_score(
     old: Option<f64>,
     by: f64,
 ) -> Outcome<(f64, Amount)> {
-    if !ctx.journal.is_recording() || ctx.txn()?.site().progress.backfill.is_some() {
+    if !ctx.journal.is_recording() || ctx.staging()?.site().progress.backfill.is_some() {
         return Ok((old.unwrap_or(0.0) + by, Amount::default()));
     }
     let Some(amount) = Amount::from_float(old.unwrap_or(0.0) + by).and(Amount::from_float(by)) else {
@@ -304,12 +304,12 @@ pub(crate) fn incremented_score(
 /// Logs the markers of a flushed database.
 pub(crate) fn note_flush(ctx: &mut Ctx<'_>, db: u16) -> Outcome<()> {
     if ctx.journal.is_recording() {
-        let site = ctx.txn()?.site();
+        let site = ctx.staging()?.site();
         let dot = site.next_dot();
         let markers = [0, TAGS]
             .map(|offset| u32::from(db) + offset)
             .map(|db| (db, Flush::new(dot, site.progress.flushes.get(&db))));
-        ctx.txn()?.change_progress(|progress| progress.flushes.extend(markers));
+        ctx.staging()?.change_progress(|progress| progress.flushes.extend(markers));
     }
     Ok(())
 }
@@ -321,7 +321,7 @@ pub(crate) fn note_tag(ctx: &mut Ctx<'_>, db: u16, tag: &Tag, is_added: bool) ->
     }
     let mut cells = KeyCells::open(ctx, Place::new(u32::from(db) + TAGS, slot_of(&tag.key).0, &tag.encode()))?;
     if is_added {
-        cells.head.set(ctx.txn()?.site().next_dot(), ctx.env.now_ms, Bytes::new())
+        cells.head.set(ctx.staging()?.site().next_dot(), ctx.env.now_ms, Bytes::new())
     } else {
         cells.head.remove()
     }

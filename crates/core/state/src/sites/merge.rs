@@ -42,7 +42,7 @@ impl Incoming {
 }
 
 pub(super) fn merge_page(ctx: &mut Ctx<'_>, page: &Page) -> Outcome<bool> {
-    let site = ctx.txn()?.site();
+    let site = ctx.staging()?.site();
     let (progress, is_own) = (site.progress.clone(), page.asker_epoch == site.pulling_epoch());
     let is_wanted = is_own && progress.exchanges_with(page.site) && progress.membership.slots.covers(page.slots);
     let is_at_cursor =
@@ -51,7 +51,7 @@ pub(super) fn merge_page(ctx: &mut Ctx<'_>, page: &Page) -> Outcome<bool> {
     let Some(keys) = page.keys.iter().map(Incoming::decode).collect::<Option<Vec<_>>>() else { return Ok(false) };
     page.settings.iter().try_for_each(|setting| settings::merge(ctx, setting))?;
     page.joins.iter().try_for_each(|join| branches::receive_join(ctx, *join))?;
-    let (progress, theirs) = (ctx.txn()?.site().progress.clone(), page.horizon.joined(ctx)?);
+    let (progress, theirs) = (ctx.staging()?.site().progress.clone(), page.horizon.joined(ctx)?);
     theirs.dots().try_for_each(|dot| branches::observe(ctx, dot))?;
     keys.into_iter().try_for_each(|incoming| merge_key(ctx, &progress, page, &theirs, incoming))?;
     advance_link(ctx, at, page, &theirs)?;
@@ -60,8 +60,8 @@ pub(super) fn merge_page(ctx: &mut Ctx<'_>, page: &Page) -> Outcome<bool> {
 
 /// Moves the link at this position past a page whose cells are merged.
 fn advance_link(ctx: &mut Ctx<'_>, at: usize, page: &Page, theirs: &Horizon) -> Outcome<()> {
-    let (now_ms, txn) = (ctx.env.now_ms, ctx.txn()?);
-    let site = txn.site();
+    let (now_ms, staging) = (ctx.env.now_ms, ctx.staging()?);
+    let site = staging.site();
     let (old, mut horizon, mut caught_up_at) =
         (site.progress.links[at], site.progress.horizon.clone(), site.progress.branches.caught_up_at);
     let mut new = Link { slots: page.slots, cursor: page.to, ..old };
@@ -85,9 +85,9 @@ fn advance_link(ctx: &mut Ctx<'_>, at: usize, page: &Page, theirs: &Horizon) -> 
         progress.links.extend(old.slots.without(page.slots).map(|slots| Link { slots, ..old }));
     };
     if is_only_report {
-        advance(Arc::make_mut(&mut txn.site().progress))
+        advance(Arc::make_mut(&mut staging.site().progress))
     } else {
-        txn.change_progress(advance)
+        staging.change_progress(advance)
     }
     Ok(())
 }
@@ -129,7 +129,7 @@ fn merge_key(
         && cells.visible().is_some()
         && cells.head.has_collected_deadlines(is_collected)
     {
-        cells.head.restore_deadline(ctx.txn()?.site().next_dot(), deadline);
+        cells.head.restore_deadline(ctx.staging()?.site().next_dot(), deadline);
         holder = None;
     }
     if let Some(uncovered) = cells.visible_collection().filter(|at| was_hidden[*at]) {
@@ -139,7 +139,7 @@ fn merge_key(
     // The source may not have had a retention rule yet.
     let is_unlimited = cells.place.db() < TAGS
         && cells.head.deadline().is_none()
-        && ctx.txn()?.matcher()?.max_age_ms(&cells.place.key()).is_some();
+        && ctx.staging()?.matcher()?.max_age_ms(&cells.place.key()).is_some();
     let unlimited = is_unlimited.then(|| cells.record(ctx)).transpose()?;
     cells.save(ctx, holder)?;
     let Some((name, Some(record))) = unlimited else { return Ok(()) };

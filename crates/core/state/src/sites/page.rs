@@ -153,15 +153,15 @@ impl Pull {
 }
 
 pub(super) fn pulls(ctx: &mut Ctx<'_>, source: SiteId, slots: Slots) -> Outcome<Vec<Pull>> {
-    let txn = ctx.txn()?;
-    let site = txn.site();
+    let staging = ctx.staging()?;
+    let site = staging.site();
     let epoch = site.pulling_epoch();
     // The other sites confirm a branch by a number of it, so even an idle leader uses one.
     if site.progress.branches.tentative_after() == Some(site.numbering.last) {
         site.next_dot();
-        txn.change_progress(|_| {});
+        staging.change_progress(|_| {});
     }
-    let (progress, stamps, sent_ms) = (ctx.txn()?.site().progress.clone(), settings::stamps(ctx)?, ctx.env.now_ms);
+    let (progress, stamps, sent_ms) = (ctx.staging()?.site().progress.clone(), settings::stamps(ctx)?, ctx.env.now_ms);
     let links = progress.links.iter().filter(|link| link.site == source && progress.exchanges_with(source));
     let pulls = links.filter_map(|link| {
         let slots = link.slots.overlap(slots)?.overlap(progress.membership.slots)?;
@@ -179,11 +179,11 @@ pub(super) fn pulls(ctx: &mut Ctx<'_>, source: SiteId, slots: Slots) -> Outcome<
 }
 
 pub(super) fn note_rollback(ctx: &mut Ctx<'_>, pull: &Pull) -> Outcome<()> {
-    let txn = ctx.txn()?;
-    if txn.site().progress.branches.are_enabled() {
-        txn.put(lost_key(pull.cursor.seen.into()), Bytes::new());
+    let staging = ctx.staging()?;
+    if staging.site().progress.branches.are_enabled() {
+        staging.put(lost_key(pull.cursor.seen.into()), Bytes::new());
     } else {
-        txn.change_progress(|progress| progress.is_rolled_back = true);
+        staging.change_progress(|progress| progress.is_rolled_back = true);
     }
     Ok(())
 }

@@ -7,7 +7,7 @@ use crate::ctx::Ctx;
 use crate::records::{Kind, damaged};
 use crate::reply::Outcome;
 use crate::split;
-use crate::txn::Txn;
+use crate::staging::Staging;
 use bytes::Bytes;
 use command::SlotRange;
 use crdt::{BranchId, Dot, SiteId};
@@ -335,7 +335,7 @@ impl Site {
     }
 }
 
-impl Txn<'_> {
+impl Staging<'_> {
     /// Whether the shard is part of a site. That is read once per term.
     #[inline]
     pub(crate) fn is_site(&mut self, rng: &mut Rng) -> Result<bool, EngineError> {
@@ -384,14 +384,14 @@ impl Txn<'_> {
 
 pub(super) fn adopt(ctx: &mut Ctx<'_>, membership: &Membership) -> Outcome<()> {
     if !ctx.journal.is_recording() {
-        let slots = split::held(ctx.txn()?)?.map_or(membership.slots, Slots::from);
+        let slots = split::held(ctx.staging()?)?.map_or(membership.slots, Slots::from);
         let (membership, backfill) = (Membership { slots, ..Membership::default() }, Some(Backfill::default()));
         let progress = Progress { membership, backfill, last_slot: slots.end, ..Progress::default() };
-        ctx.txn()?.overlay.numbers.site = Some(Site::new(progress, Numbering::default(), ctx.rng));
+        ctx.staging()?.overlay.numbers.site = Some(Site::new(progress, Numbering::default(), ctx.rng));
     }
-    let (synced_ms, txn) = (ctx.env.now_ms, ctx.txn()?);
-    if membership.version > txn.site().progress.membership.version {
-        txn.change_progress(|progress| {
+    let (synced_ms, staging) = (ctx.env.now_ms, ctx.staging()?);
+    if membership.version > staging.site().progress.membership.version {
+        staging.change_progress(|progress| {
             let new = membership.peers.iter().filter(|site| !progress.membership.peers.contains(site));
             progress.links.extend(new.map(|site| Link {
                 site: *site,

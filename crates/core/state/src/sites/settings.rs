@@ -8,7 +8,7 @@ use crate::eviction::{self, BUDGET_KEY, Budget};
 use crate::notifications::NotifyFlags;
 use crate::records::{Kind, System, system_key};
 use crate::reply::Outcome;
-use crate::txn::decode_number;
+use crate::staging::decode_number;
 use bytes::Bytes;
 use command::SlotRange;
 use crdt::SiteId;
@@ -53,9 +53,9 @@ pub(super) fn stamps(ctx: &Ctx<'_>) -> Outcome<Vec<Stamp>> {
 }
 
 pub(super) fn note_change(ctx: &mut Ctx<'_>, which: u8) -> Outcome<()> {
-    let (time_ms, txn) = (ctx.env.now_ms.max(stamp(ctx, which)?.time_ms + 1), ctx.txn()?);
-    let stamp = Stamp { time_ms, site: txn.site().progress.membership.site };
-    txn.put(stamp_key(which), stamp.encode_to_vec().into());
+    let (time_ms, staging) = (ctx.env.now_ms.max(stamp(ctx, which)?.time_ms + 1), ctx.staging()?);
+    let stamp = Stamp { time_ms, site: staging.site().progress.membership.site };
+    staging.put(stamp_key(which), stamp.encode_to_vec().into());
     Ok(())
 }
 
@@ -63,7 +63,7 @@ pub(super) fn note_change(ctx: &mut Ctx<'_>, which: u8) -> Outcome<()> {
 pub(super) fn note_existing(ctx: &mut Ctx<'_>) -> Outcome<()> {
     let (budget, usual) = (eviction::budget(ctx)?, Budget::default());
     let is_limited = (budget.limit, budget.policy, budget.samples) != (usual.limit, usual.policy, usual.samples);
-    if is_limited || ctx.txn()?.notified()? != NotifyFlags::default() {
+    if is_limited || ctx.staging()?.notified()? != NotifyFlags::default() {
         note_change(ctx, CONFIG)?;
     }
     if read(ctx, FUNCTIONS)?.is_empty() { Ok(()) } else { note_change(ctx, FUNCTIONS) }
@@ -99,18 +99,18 @@ pub(super) fn merge(ctx: &mut Ctx<'_>, setting: &Setting) -> Outcome<()> {
     if setting.stamp <= stamp(ctx, which)? {
         return Ok(());
     }
-    ctx.txn()?.put(stamp_key(which), setting.stamp.encode_to_vec().into());
+    ctx.staging()?.put(stamp_key(which), setting.stamp.encode_to_vec().into());
     match (which, &setting.records[..]) {
         (FUNCTIONS, records) => {
-            let (old, txn) = (read(ctx, FUNCTIONS)?, ctx.txn()?);
-            old.into_iter().for_each(|(key, _)| txn.delete(key));
-            records.chunks_exact(2).for_each(|record| txn.put(record[0].clone(), record[1].clone()));
+            let (old, staging) = (read(ctx, FUNCTIONS)?, ctx.staging()?);
+            old.into_iter().for_each(|(key, _)| staging.delete(key));
+            records.chunks_exact(2).for_each(|record| staging.put(record[0].clone(), record[1].clone()));
             Ok(())
         }
         (CONFIG, [_, budget, _, notified]) => {
-            let (theirs, mut own, txn) = (Budget::decode(budget.clone())?, eviction::budget(ctx)?, ctx.txn()?);
-            let slots = txn.site().progress.membership.slots;
-            txn.set_notified(NotifyFlags(decode_number(notified)?));
+            let (theirs, mut own, staging) = (Budget::decode(budget.clone())?, eviction::budget(ctx)?, ctx.staging()?);
+            let slots = staging.site().progress.membership.slots;
+            staging.set_notified(NotifyFlags(decode_number(notified)?));
             (own.policy, own.samples) = (theirs.policy, theirs.samples);
             own.set_limit(theirs.limit, 1);
             own.share_by(SlotRange { start: slots.start as u16, end: slots.end as u16 });

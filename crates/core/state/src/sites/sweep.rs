@@ -31,32 +31,32 @@ pub(super) fn step(ctx: &mut Ctx<'_>, max: usize) -> Outcome<bool> {
 
 /// Deletes the cells of the slots that a split has given away. Only sharded namespaces split, and they have one database.
 fn drop_foreign(ctx: &mut Ctx<'_>, max: usize) -> Outcome<bool> {
-    let site = ctx.txn()?.site();
+    let site = ctx.staging()?.site();
     let (last, from) = (site.progress.membership.slots.end, site.first_foreign.clone());
     if last >= site.progress.last_slot {
         return Ok(false);
     }
     for (kind, db) in [(Kind::HeadCell, 0), (Kind::HeadCell, TAGS), (Kind::MemberCell, 0), (Kind::Chore, 0)] {
         let (start, end) = slots_range(kind, db, SlotRange { start: last as u16 + 1, ..SlotRange::ALL });
-        let (scanned, txn) = (records::scan(ctx, (&start[..]).max(&from), &end, max)?, ctx.txn()?);
+        let (scanned, staging) = (records::scan(ctx, (&start[..]).max(&from), &end, max)?, ctx.staging()?);
         for (key, value) in scanned.records {
             if kind == Kind::Chore {
-                txn.delete(key)
+                staging.delete(key)
             } else {
-                delete_cell(txn, key, Stored::decode(Some(value))?.0.number)
+                delete_cell(staging, key, Stored::decode(Some(value))?.0.number)
             }
         }
         if let Some(next) = scanned.next {
-            txn.site().first_foreign = next;
+            staging.site().first_foreign = next;
             return Ok(true);
         }
     }
-    ctx.txn()?.change_progress(|progress| progress.last_slot = last);
+    ctx.staging()?.change_progress(|progress| progress.last_slot = last);
     Ok(false)
 }
 
 fn continue_flush(ctx: &mut Ctx<'_>, max: usize) -> Outcome<bool> {
-    let progress = ctx.txn()?.site().progress.clone();
+    let progress = ctx.staging()?.site().progress.clone();
     let Some((db, flush)) = progress.flushes.iter().min_by_key(|(_, flush)| flush.marker) else { return Ok(false) };
     let (start, end) = slots_range(Kind::HeadCell, *db, SlotRange::ALL);
     let (mut scanned, full) =
@@ -68,7 +68,7 @@ fn continue_flush(ctx: &mut Ctx<'_>, max: usize) -> Outcome<bool> {
         }
         KeyCells::read(ctx, &progress, Place::of(&key)?)?.save(ctx, None)?;
     }
-    ctx.txn()?.change_progress(|progress| match scanned.next {
+    ctx.staging()?.change_progress(|progress| match scanned.next {
         Some(next) => drop(progress.flushes.entry(*db).and_modify(|flush| flush.next = next)),
         None => drop(progress.flushes.remove(db)),
     });
@@ -77,12 +77,12 @@ fn continue_flush(ctx: &mut Ctx<'_>, max: usize) -> Outcome<bool> {
 
 /// Visits the next member cells of a key that was deleted, or whose hidden collection has become visible.
 fn continue_chore(ctx: &mut Ctx<'_>, max: usize) -> Outcome<bool> {
-    let Some(first) = ctx.txn()?.site().first_chore.clone() else { return Ok(false) };
+    let Some(first) = ctx.staging()?.site().first_chore.clone() else { return Ok(false) };
     let mut scanned = records::scan(ctx, &first, &[Kind::Chore as u8 + 1], 1)?;
-    ctx.txn()?.site().first_chore = scanned.next;
+    ctx.staging()?.site().first_chore = scanned.next;
     let Some((chore, from)) = scanned.records.pop() else { return Ok(false) };
     let mut cells = KeyCells::open(ctx, Place::of(&chore)?)?;
-    ctx.txn()?.delete(chore);
+    ctx.staging()?.delete(chore);
     let live = cells.visit_members(ctx, &from, max)?;
     if cells.visible_collection().is_some() {
         visible::show(ctx, &cells, live)?;
@@ -92,21 +92,21 @@ fn continue_chore(ctx: &mut Ctx<'_>, max: usize) -> Outcome<bool> {
 }
 
 fn collect(ctx: &mut Ctx<'_>, max: usize) -> Outcome<bool> {
-    let site = ctx.txn()?.site();
+    let site = ctx.staging()?.site();
     let (stable, first) = (site.progress.stable_number(), site.first_tombstone.clone());
     let end = index_start(Kind::Tombstone, stable.saturating_add(1));
     let scanned = records::scan(ctx, &first, &end, max)?;
-    ctx.txn()?.site().first_tombstone = scanned.next.unwrap_or(end.max(first));
+    ctx.staging()?.site().first_tombstone = scanned.next.unwrap_or(end.max(first));
     if scanned.records.is_empty() {
         return Ok(false);
     }
-    let progress = ctx.txn()?.site().progress.clone();
+    let progress = ctx.staging()?.site().progress.clone();
     let mut horizon = progress.horizon.clone();
     for (index, key) in scanned.records {
         collect_cell(ctx, &progress, &mut horizon, key, number_of_index(&index), stable)?;
     }
     if progress.branches.are_enabled() && horizon != progress.horizon {
-        ctx.txn()?.change_progress(|progress| progress.horizon = horizon);
+        ctx.staging()?.change_progress(|progress| progress.horizon = horizon);
     }
     Ok(true)
 }
@@ -125,13 +125,13 @@ fn collect_cell(
         |cell: &Cell| cell.dots().for_each(|dot| horizon.raise(dot, progress.numbered_with(dot.site, slot)));
     if let Some((collection, name)) = cells.place.member_of(&key) {
         raise(&cells.member(ctx, collection, &name)?);
-        delete_cell(ctx.txn()?, key, number);
+        delete_cell(ctx.staging()?, key, number);
         cells.forget_member();
     }
     if !cells.has_members() && cells.visible().is_none() && cells.is_stable(stable) {
         raise(&cells.head);
         if cells.head.is_tombstone() {
-            delete_cell(ctx.txn()?, cells.place.0.clone(), cells.number());
+            delete_cell(ctx.staging()?, cells.place.0.clone(), cells.number());
             return Ok(());
         }
         // No site can send a write any more that raced with the key's deletion.

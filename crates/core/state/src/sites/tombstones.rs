@@ -23,14 +23,14 @@ pub(crate) fn check_tombstones(
     if !ctx.journal.is_recording() {
         return Ok(Answer::default());
     }
-    let site = ctx.txn()?.site();
+    let site = ctx.staging()?.site();
     if !site.is_settled() {
         return fail("ERR it is preparing its changes for the other sites");
     }
     let start = from
         .map_or_else(|| site.first_tombstone.clone(), |from| index_start(Kind::Tombstone, number_of_index(&from.0)));
     let (scanned, has_tags) =
-        (records::scan(ctx, &start, &[Kind::Tombstone as u8 + 1], CHECKED_MAX)?, tags::exist(ctx.txn()?)?);
+        (records::scan(ctx, &start, &[Kind::Tombstone as u8 + 1], CHECKED_MAX)?, tags::exist(ctx.staging()?)?);
     for (_, cell) in &scanned.records {
         let place = Place::of(cell)?;
         let (key, keyspace) = (place.key(), ctx.keyspace(place.db() as u16)?);

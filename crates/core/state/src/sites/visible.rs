@@ -27,7 +27,7 @@ pub(super) fn show(ctx: &mut Ctx<'_>, cells: &KeyCells, changed: Vec<Member>) ->
 
 fn show_tag(ctx: &mut Ctx<'_>, cells: &KeyCells) -> Outcome<()> {
     let (Tag { subject, key }, db, matcher) =
-        (Tag::decode(&cells.place.key())?, ctx.env.db, ctx.txn()?.matcher()?.clone());
+        (Tag::decode(&cells.place.key())?, ctx.env.db, ctx.staging()?.matcher()?.clone());
     if cells.head.has_value() {
         tags::add(ctx, &matcher, &subject, db, &key)
     } else {
@@ -53,7 +53,7 @@ fn show_key(ctx: &mut Ctx<'_>, cells: &KeyCells, mut changed: Vec<Member>, now_m
     let Some(record) = cells.record(ctx)?.1 else { return Ok(()) };
     let is_moved = record.head.expire_ms != deadline;
     // A backup finds the owner of Sub records by the Meta record in the same entry.
-    if std::mem::take(&mut ctx.txn()?.draft.wrote_sub) || is_moved {
+    if std::mem::take(&mut ctx.staging()?.draft.wrote_sub) || is_moved {
         let head = Head { expire_ms: deadline, cap: record.head.cap.filter(|_| !is_moved), ..record.head };
         ctx.store(&name, record.head.due_ms(), head, &[&record.body])?;
     }

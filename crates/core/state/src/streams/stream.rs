@@ -103,7 +103,7 @@ impl Stream {
     pub(super) fn create(ctx: &mut Ctx<'_>, user: &[u8]) -> Outcome<Stream> {
         let name = ctx.name(user)?;
         let old = ctx.open(&name)?;
-        let home = Home { slot: name.slot(), version: ctx.txn()?.allocate_version()? };
+        let home = Home { slot: name.slot(), version: ctx.staging()?.allocate_version()? };
         let prefix = records::sub_prefix(name.keyspace(), home.slot, home.version);
         Ok(Stream { name, old, home, prefix, meta: Meta::default(), replaces: true })
     }
@@ -204,7 +204,7 @@ impl Stream {
         key.extend_from_slice(&packed::encode(words.iter()));
         let mut key = Bytes::from(key);
         let value = key.split_off(key_len);
-        ctx.txn()?.put(key, value);
+        ctx.staging()?.put(key, value);
         if self.meta.count == 0 {
             self.meta.first = id;
         }
@@ -219,7 +219,7 @@ impl Stream {
         let mut deleted = 0;
         for id in ids {
             if self.holds(ctx, *id)? {
-                ctx.txn()?.delete(owned(&self.entry_key(*id)));
+                ctx.staging()?.delete(owned(&self.entry_key(*id)));
                 self.meta.max_deleted = self.meta.max_deleted.max(*id);
                 deleted += 1;
             }
@@ -251,7 +251,7 @@ impl Stream {
         match ids {
             Some(ids) => {
                 for id in ids {
-                    ctx.txn()?.delete(owned(&self.entry_key(*id)));
+                    ctx.staging()?.delete(owned(&self.entry_key(*id)));
                 }
             }
             None => {
@@ -260,7 +260,7 @@ impl Stream {
                     Some(first) => end = self.entry_key(first),
                     None => end.push(0),
                 }
-                ctx.txn()?.put_garbage_span(&start, owned(&end));
+                ctx.staging()?.put_garbage_span(&start, owned(&end));
             }
         }
         self.meta.count = self.meta.count.saturating_sub(count);

@@ -149,13 +149,13 @@ pub(super) fn undo_if_refused<T>(
     if trim.is_none_or(|trim| trim.references == References::Keep) {
         return run(ctx);
     }
-    ctx.txn()?.save();
+    ctx.staging()?.save();
     let outcome = run(ctx);
-    let txn = ctx.txn()?;
+    let staging = ctx.staging()?;
     if outcome.is_ok() {
-        txn.keep()
+        staging.keep()
     } else {
-        txn.undo()
+        staging.undo()
     }
     outcome
 }

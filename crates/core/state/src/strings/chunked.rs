@@ -75,7 +75,7 @@ fn fill(target: &mut [u8], source: &[u8]) {
 impl Chunked {
     /// An empty string in a fresh home.
     pub(crate) fn create(ctx: &mut Ctx<'_>, name: &Name) -> Outcome<Chunked> {
-        let home = Home { slot: name.slot(), version: ctx.txn()?.allocate_version()? };
+        let home = Home { slot: name.slot(), version: ctx.staging()?.allocate_version()? };
         Ok(Chunked::at(name, home))
     }
 
@@ -194,7 +194,7 @@ impl Chunked {
         let (key, value) = (self.page_key(page), trimmed(bytes));
         if !value.is_empty() {
             self.stored += key.len() + value.len();
-            ctx.txn()?.put(owned(&key), Bytes::copy_from_slice(value));
+            ctx.staging()?.put(owned(&key), Bytes::copy_from_slice(value));
         }
         Ok(())
     }
@@ -213,7 +213,7 @@ impl Chunked {
         for page in 0..old_pages.max(pages.len()) {
             let bytes = trimmed(pages.next().unwrap_or_default());
             if bytes.is_empty() && page < old_pages {
-                ctx.txn()?.delete(owned(&self.page_key(page)));
+                ctx.staging()?.delete(owned(&self.page_key(page)));
             }
             self.add_page(ctx, page, bytes)?;
         }
@@ -256,7 +256,7 @@ impl Chunked {
             })?;
             for (key, size) in old {
                 self.stored = self.stored.saturating_sub(size);
-                ctx.txn()?.delete(key);
+                ctx.staging()?.delete(key);
             }
         }
         fill(&mut bytes[at % PAGE_BYTES..], part);
@@ -288,7 +288,7 @@ impl Chunked {
         self.stored = self.stored.saturating_sub(old.stored.map_or(0, |len| key.len() + len));
         // A chunk of zeros needs a record only to hide its page.
         if value.is_empty() && ctx.get(&self.page_key(old.index / CHUNKS_PER_PAGE))?.is_none() {
-            ctx.txn()?.delete(owned(&key));
+            ctx.staging()?.delete(owned(&key));
             return Ok(());
         }
         self.stored += key.len() + value.len();

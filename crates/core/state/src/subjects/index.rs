@@ -42,7 +42,7 @@ pub(super) fn backfill(ctx: &mut Ctx<'_>, policy: &mut Policy, max: usize) -> Ou
     })?;
     let is_locked = |(key, _): &(Bytes, Bytes)| ctx.is_locked(&meta_of_locator(0, &key[1..]));
     if is_adding && records.iter().any(is_locked) {
-        ctx.txn()?.overlay.locks.has_stopped_backfill = true;
+        ctx.staging()?.overlay.locks.has_stopped_backfill = true;
         policy.backfill = Some(from);
     } else if is_adding {
         records.iter().try_for_each(|(key, value)| apply_rules(ctx, key, value))?;
@@ -54,7 +54,7 @@ pub(super) fn backfill(ctx: &mut Ctx<'_>, policy: &mut Policy, max: usize) -> Ou
 }
 
 fn apply_rules(ctx: &mut Ctx<'_>, meta_key: &[u8], value: &Bytes) -> Outcome<()> {
-    let matcher = ctx.txn()?.matcher()?;
+    let matcher = ctx.staging()?.matcher()?;
     let (index_key, max_age_ms) = (matcher.index_key(meta_key), matcher.max_age_ms(user_key_of_meta(meta_key)));
     let record = Record::decode(value)?;
     if index_key.is_none() && max_age_ms.is_none() && record.head.cap.is_none() {
@@ -64,7 +64,7 @@ fn apply_rules(ctx: &mut Ctx<'_>, meta_key: &[u8], value: &Bytes) -> Outcome<()>
     if let Some(index_key) = index_key
         && ctx.get(&index_key)?.is_none()
     {
-        ctx.txn()?.put(index_key, Bytes::new());
+        ctx.staging()?.put(index_key, Bytes::new());
     }
     let head = retention::on_new_rule(record.head, max_age_ms, ctx.env.now_ms);
     // A key that has expired stays so, although its record may still be there.
@@ -75,9 +75,9 @@ fn apply_rules(ctx: &mut Ctx<'_>, meta_key: &[u8], value: &Bytes) -> Outcome<()>
 }
 
 fn remove_if_stale(ctx: &mut Ctx<'_>, index_key: Bytes) -> Outcome<()> {
-    let (txn, meta_key) = (ctx.txn()?, indexed_key(Kind::Meta, &index_key));
-    if txn.matcher()?.index_key(&meta_key).as_ref() != Some(&index_key) || txn.get(&meta_key)?.is_none() {
-        txn.delete(index_key);
+    let (staging, meta_key) = (ctx.staging()?, indexed_key(Kind::Meta, &index_key));
+    if staging.matcher()?.index_key(&meta_key).as_ref() != Some(&index_key) || staging.get(&meta_key)?.is_none() {
+        staging.delete(index_key);
     }
     Ok(())
 }

@@ -61,10 +61,10 @@ impl ProposalBuilder {
     ) -> Result<bool, EngineError> {
         let mut more = false;
         self.run(on, env, |ctx| {
-            let stored = Policy::read(ctx.txn()?)?;
+            let stored = Policy::read(ctx.staging()?)?;
             let mut policy = stored.clone();
             if policy.adopt(published) {
-                policy.write(ctx.txn()?)?;
+                policy.write(ctx.staging()?)?;
             }
             more = if published.is_coordination {
                 coordination::enforce_retention(ctx, &mut policy, max)?
@@ -72,7 +72,7 @@ impl ProposalBuilder {
                 index::backfill(ctx, &mut policy, max)?
             };
             if policy != stored {
-                policy.write(ctx.txn()?)?;
+                policy.write(ctx.staging()?)?;
             }
             Ok(Reply::Null)
         })?;
@@ -95,7 +95,7 @@ impl ProposalBuilder {
             if ctx.held()?.is_some_and(|held| (held.start, held.end) != target.slots) {
                 return fail("ERR it is being split or merged");
             }
-            let policy = Policy::read(ctx.txn()?)?;
+            let policy = Policy::read(ctx.staging()?)?;
             let is_indexed = policy.rules.subjects == target.patterns && policy.backfill.is_none();
             if !is_indexed && !matches!(request.action, Action::Survey(..)) {
                 return fail("ERR it is applying the privacy rules to its keys");
@@ -103,9 +103,11 @@ impl ProposalBuilder {
             let matcher = Matcher::new(&policy.rules)?;
             let search = Search { subject, matcher: &matcher, is_coordination: target.is_coordination, sessions };
             let answer = match &request.action {
-                Action::Status => {
-                    Answer { has_tags: tags::exist(ctx.txn()?)?, has_sessions: sessions.is_some(), ..Answer::default() }
-                }
+                Action::Status => Answer {
+                    has_tags: tags::exist(ctx.staging()?)?,
+                    has_sessions: sessions.is_some(),
+                    ..Answer::default()
+                },
                 Action::Find(from) => search.find(ctx, from.as_ref())?,
                 Action::Count(from) => search.count(ctx, &target.patterns, from.as_ref())?,
                 Action::Survey(pattern, from) => survey::page(ctx, pattern, target.is_coordination, from.as_ref())?,
@@ -124,19 +126,19 @@ impl ProposalBuilder {
 /// Logs the Meta records of a command's large keys again, after it wrote Sub records. Sub records do not name their
 /// key, and a backup must know their subject even if the key is gone when it archives the entry.
 pub(crate) fn log_owners(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome<()> {
-    let txn = ctx.txn()?;
-    let has_tags = match txn.overlay.numbers.has_tags {
+    let staging = ctx.staging()?;
+    let has_tags = match staging.overlay.numbers.has_tags {
         Some(known) => known,
-        None => *txn.overlay.numbers.has_tags.insert(tags::exist(txn.base)?),
+        None => *staging.overlay.numbers.has_tags.insert(tags::exist(staging.base)?),
     };
-    if !has_tags && txn.matcher()?.subjects.is_empty() {
+    if !has_tags && staging.matcher()?.subjects.is_empty() {
         return Ok(());
     }
     for key in cmd.keys() {
         let name = ctx.name(key)?;
         let Some(value) = ctx.get(name.record())? else { continue };
         if Record::decode(&value)?.head.flags.has(Flags::SPILLED) {
-            ctx.txn()?.put(Bytes::copy_from_slice(name.record()), value);
+            ctx.staging()?.put(Bytes::copy_from_slice(name.record()), value);
         }
     }
     Ok(())

@@ -3,7 +3,7 @@
 use super::Published;
 use crate::records::privacy::POLICY_KEY;
 use crate::records::{Kind, damaged};
-use crate::txn::Txn;
+use crate::staging::Staging;
 use bytes::Bytes;
 use privacy::{Pattern, Rules, Selector};
 use serde::{Deserialize, Serialize};
@@ -37,9 +37,9 @@ impl Policy {
         serde_json::to_vec(self).expect("numbers and strings have a JSON form").into()
     }
 
-    pub fn write(&self, txn: &mut Txn<'_>) -> Result<(), EngineError> {
-        txn.put(Bytes::from_static(&POLICY_KEY), self.encode());
-        txn.overlay.numbers.matcher = Some(Matcher::new(&self.rules)?);
+    pub fn write(&self, staging: &mut Staging<'_>) -> Result<(), EngineError> {
+        staging.put(Bytes::from_static(&POLICY_KEY), self.encode());
+        staging.overlay.numbers.matcher = Some(Matcher::new(&self.rules)?);
         Ok(())
     }
 
@@ -105,7 +105,7 @@ impl Matcher {
     }
 }
 
-impl Txn<'_> {
+impl Staging<'_> {
     /// The rules as of the last proposal.
     #[inline]
     pub(crate) fn matcher(&mut self) -> Result<&Matcher, EngineError> {

@@ -133,7 +133,7 @@ impl Search<'_> {
             }
         }
         if !keys.is_empty() {
-            let deleted = coordination::delete_keys(ctx.txn()?, keys.iter().chain(&session_data))?;
+            let deleted = coordination::delete_keys(ctx.staging()?, keys.iter().chain(&session_data))?;
             answer.count = deleted.saturating_sub(session_data.len() as u64);
         }
         Ok(answer)
@@ -144,11 +144,11 @@ impl Search<'_> {
         let mut last = None;
         for record in records {
             let Some(key) = self.etcd_key(ctx, &record)? else { continue };
-            last = last.max(coordination::deleted_in(ctx.txn()?, &key)?);
+            last = last.max(coordination::deleted_in(ctx.staging()?, &key)?);
         }
         // Compaction keeps the changes of the revision at which it ends, but not their Deleted records.
         if last.is_none() && from.is_none() {
-            let (revision, keys) = coordination::oldest_changes(ctx.txn()?)?;
+            let (revision, keys) = coordination::oldest_changes(ctx.staging()?)?;
             for key in keys {
                 let is_tagged = tags::read(ctx, &tag_key(0, &key))?.is_some_and(|tag| tag.subject == self.subject);
                 if is_tagged || self.is_matched(&key) || self.data_key(&key).is_some() {
@@ -158,7 +158,7 @@ impl Search<'_> {
             }
         }
         if let Some(revision) = last {
-            coordination::compact_past(ctx.txn()?, revision)?;
+            coordination::compact_past(ctx.staging()?, revision)?;
         }
         Ok(answer)
     }
@@ -266,10 +266,10 @@ impl Search<'_> {
 
     fn find_etcd(&self, ctx: &mut Ctx<'_>, record: &Bytes) -> Outcome<Option<Found>> {
         let Some(key) = self.etcd_key(ctx, record)? else { return Ok(None) };
-        let Some(value) = coordination::value_of(ctx.txn()?, &key)? else { return Ok(None) };
+        let Some(value) = coordination::value_of(ctx.staging()?, &key)? else { return Ok(None) };
         Ok(Some(match self.data_key(&key) {
             Some(data_key) => {
-                let data = coordination::value_of(ctx.txn()?, &data_key)?.unwrap_or_default();
+                let data = coordination::value_of(ctx.staging()?, &data_key)?.unwrap_or_default();
                 Found::Session(Binary(key), Binary(value), Binary(data))
             }
             None => Found::Etcd(Binary(key), Binary(value)),

@@ -27,10 +27,10 @@ pub(crate) fn add(ctx: &mut Ctx<'_>, matcher: &Matcher, subject: &[u8], db: u16,
         Some(known) if known == tag => Ok(Answer::default()),
         Some(_) => conflict("the key is tagged with another subject"),
         None => {
-            ctx.txn()?.register_database(db)?;
-            ctx.txn()?.overlay.numbers.has_tags = Some(true);
-            ctx.txn()?.put(tagged_key(subject, &record), Bytes::new());
-            ctx.txn()?.put(record, tag.encode());
+            ctx.staging()?.register_database(db)?;
+            ctx.staging()?.overlay.numbers.has_tags = Some(true);
+            ctx.staging()?.put(tagged_key(subject, &record), Bytes::new());
+            ctx.staging()?.put(record, tag.encode());
             sites::note_tag(ctx, db, &tag, true)?;
             Ok(Answer { count: 1, ..Answer::default() })
         }
@@ -45,8 +45,8 @@ pub(crate) fn remove(ctx: &mut Ctx<'_>, subject: &[u8], db: u16, key: &Bytes) ->
 }
 
 pub(super) fn delete(ctx: &mut Ctx<'_>, tag: &Tag, record: &[u8]) -> Outcome<()> {
-    ctx.txn()?.delete(tagged_key(&tag.subject, record));
-    ctx.txn()?.delete(Bytes::copy_from_slice(record));
+    ctx.staging()?.delete(tagged_key(&tag.subject, record));
+    ctx.staging()?.delete(Bytes::copy_from_slice(record));
     living(ctx, &record[1..])?.map_or(Ok(()), |name| sites::note_tag(ctx, name.db(), tag, false))
 }
 

@@ -84,7 +84,7 @@ impl Outlines {
 impl Outline {
     /// Takes the outline of a set out of the cache, or loads it. Only `close` puts it back.
     pub(super) fn open(ctx: &mut Ctx<'_>, order: &Order) -> Outcome<Outline> {
-        if let Some(known) = ctx.txn()?.overlay.numbers.outlines.take(order) {
+        if let Some(known) = ctx.staging()?.overlay.numbers.outlines.take(order) {
             // A cache miss that aborted the command would lose the outline.
             storage::allow_waiting();
             return Ok(known);
@@ -110,7 +110,7 @@ impl Outline {
             run.stored = run.count;
             order.put_run(ctx, level, &fence, run.count)?;
         }
-        ctx.txn()?.overlay.numbers.outlines.keep(order, self);
+        ctx.staging()?.overlay.numbers.outlines.keep(order, self);
         Ok(())
     }
 
@@ -123,7 +123,7 @@ impl Outline {
 
     /// Deletes the record of an entry.
     pub(super) fn remove(&mut self, ctx: &mut Ctx<'_>, order: &Order, place: &[u8]) -> Outcome<()> {
-        ctx.txn()?.delete(owned(&order.key(ENTRIES, place)));
+        ctx.staging()?.delete(owned(&order.key(ENTRIES, place)));
         let mut change = Change { ctx, order, place, changed: &mut self.changed, bytes: &mut self.bytes };
         change.remove(&mut self.sections, &Span::all().to, SECTIONS)
     }
@@ -278,7 +278,7 @@ impl Change<'_, '_> {
     /// Deletes the record of a run, if it has one.
     fn erase(&mut self, run: &Run, level: usize) -> Outcome<()> {
         if run.stored > 0 {
-            self.ctx.txn()?.delete(owned(&self.order.key(level, &run.fence)));
+            self.ctx.staging()?.delete(owned(&self.order.key(level, &run.fence)));
         }
         Ok(())
     }

@@ -82,7 +82,7 @@ impl Writer {
         match &mut self.body {
             Body::Inline(entries) => entries.retain(|e| e.member != entry.member),
             Body::Spilled(s, order) => {
-                ctx.txn()?.delete(owned(&s.key(&entry.member)));
+                ctx.staging()?.delete(owned(&s.key(&entry.member)));
                 opened(&mut self.outline, ctx, order)?.remove(ctx, order, &entry.place())?;
                 s.count = s.count.saturating_sub(1);
             }

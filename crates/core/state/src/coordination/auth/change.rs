@@ -9,7 +9,7 @@ use crate::records::Kind;
 use crate::records::auth::{AUTH_KEY, Authority, Role, User, role_record_key, user_record_key};
 use crate::records::coordination::{HEAD_KEY, Head};
 use crate::reply::Outcome;
-use crate::txn::Txn;
+use crate::staging::Staging;
 use bytes::Bytes;
 use command::Auth;
 use etcd::Error;
@@ -22,15 +22,15 @@ const SECRET_BYTES_MIN: usize = 32;
 const RECORD_BYTES_MAX: usize = 1 << 20;
 
 struct Change<'t, 'a> {
-    txn: &'t mut Txn<'a>,
+    staging: &'t mut Staging<'a>,
     head: Head,
     authority: Authority,
 }
 
 /// Applies a change. All of etcd's mutating auth methods respond with only a header, so one response type serves all.
-pub(in super::super) fn change(txn: &mut Txn<'_>, request: &Auth) -> Outcome {
-    let (head, authority) = (Keyspace::open(txn)?.head, authority(txn)?);
-    let mut change = Change { txn, head, authority };
+pub(in super::super) fn change(staging: &mut Staging<'_>, request: &Auth) -> Outcome {
+    let (head, authority) = (Keyspace::open(staging)?.head, authority(staging)?);
+    let mut change = Change { staging, head, authority };
     // Incremented first, because user records store the revision of their change.
     change.authority.revision += 1;
     let changed = match request {
@@ -48,8 +48,8 @@ pub(in super::super) fn change(txn: &mut Txn<'_>, request: &Auth) -> Outcome {
         _ => false,
     };
     if changed {
-        change.txn.put(Bytes::from_static(&AUTH_KEY), change.authority.encode());
-        change.txn.put(Bytes::from_static(&HEAD_KEY), change.head.encode());
+        change.staging.put(Bytes::from_static(&AUTH_KEY), change.authority.encode());
+        change.staging.put(Bytes::from_static(&HEAD_KEY), change.head.encode());
     }
     Ok(encode(AuthEnableResponse { header: header(change.head.revision) }))
 }
@@ -62,7 +62,7 @@ impl Change<'_, '_> {
         if self.head.guarded {
             return Ok(false);
         }
-        match user(self.txn, ROOT)? {
+        match user(self.staging, ROOT)? {
             None => return refuse(Error::RootUserNotExist),
             Some(root) if !root.roles.iter().any(|role| role == ROOT) => return refuse(Error::RootRoleNotExist),
             Some(_) if secret.len() < SECRET_BYTES_MIN => return refuse(Error::InvalidAuthManagement),
@@ -78,7 +78,7 @@ impl Change<'_, '_> {
     fn add_user(&mut self, name: &str, hash: Option<&String>) -> Changed {
         match name.len() {
             0 => return refuse(Error::UserEmpty),
-            _ if user(self.txn, name)?.is_some() => return refuse(Error::UserExists),
+            _ if user(self.staging, name)?.is_some() => return refuse(Error::UserExists),
             _ => {}
         }
         self.put_user(name, &User { since: self.authority.revision, hash: hash.cloned(), roles: Vec::new() })
@@ -124,7 +124,7 @@ impl Change<'_, '_> {
     fn add_role(&mut self, name: &str) -> Changed {
         match name.len() {
             0 => refuse(Error::RoleEmpty),
-            _ if role(self.txn, name)?.is_some() => refuse(Error::RoleExists),
+            _ if role(self.staging, name)?.is_some() => refuse(Error::RoleExists),
             _ => self.put_role(name, &Role::default()),
         }
     }
@@ -134,7 +134,7 @@ impl Change<'_, '_> {
             return refuse(Error::InvalidAuthManagement);
         }
         self.role(name)?;
-        for member in names(self.txn, Kind::User)? {
+        for member in names(self.staging, Kind::User)? {
             let mut user = self.user(&member)?;
             if let Some(at) = user.roles.iter().position(|role| role == name) {
                 user.roles.remove(at);
@@ -171,11 +171,11 @@ impl Change<'_, '_> {
     }
 
     fn user(&self, name: &str) -> Outcome<User> {
-        user(self.txn, name)?.map_or_else(|| refuse(Error::UserNotFound), Ok)
+        user(self.staging, name)?.map_or_else(|| refuse(Error::UserNotFound), Ok)
     }
 
     fn role(&self, name: &str) -> Outcome<Role> {
-        role(self.txn, name)?.map_or_else(|| refuse(Error::RoleNotFound), Ok)
+        role(self.staging, name)?.map_or_else(|| refuse(Error::RoleNotFound), Ok)
     }
 
     fn put_user(&mut self, name: &str, user: &User) -> Changed {
@@ -189,15 +189,15 @@ impl Change<'_, '_> {
     /// Writes or deletes a record, which counts against the keyspace's quota.
     fn store(&mut self, key: Bytes, record: Option<Bytes>) -> Changed {
         let too_large = record.as_ref().is_some_and(|record| record.len() > RECORD_BYTES_MAX);
-        if too_large || self.txn.draft.size() > EFFECTS_LIMIT_BYTES {
+        if too_large || self.staging.draft.size() > EFFECTS_LIMIT_BYTES {
             return refuse(Error::RequestTooLarge);
         }
-        let before = self.txn.get(&key)?.map_or(0, |old| size(&key, &old));
+        let before = self.staging.get(&key)?.map_or(0, |old| size(&key, &old));
         let after = record.as_ref().map_or(0, |record| size(&key, record));
         self.head.bytes = (self.head.bytes + after).saturating_sub(before);
         match record {
-            Some(record) => self.txn.put(key, record),
-            None => self.txn.delete(key),
+            Some(record) => self.staging.put(key, record),
+            None => self.staging.delete(key),
         }
         Ok(true)
     }

@@ -52,7 +52,7 @@ impl<'s> Editor<'s> {
         read: Option<u64>,
     ) -> Outcome<Editor<'s>> {
         check_name(ctx.env, "consumer group name", name)?;
-        let number = ctx.txn()?.allocate_version()?;
+        let number = ctx.staging()?.allocate_version()?;
         let (first_pending, policy) = (Id::MIN, Policy::default());
         let group = Group { number, last, first_pending, read, pending: 0, consumers: 0, policy };
         Ok(Editor::of(stream, name.clone(), None, group))
@@ -79,7 +79,7 @@ impl<'s> Editor<'s> {
             return Ok(false);
         }
         check_name(ctx.env, "consumer name", name)?;
-        let number = ctx.txn()?.allocate_version()?;
+        let number = ctx.staging()?.allocate_version()?;
         let consumer = Consumer { number, seen_ms: ctx.env.now_ms, active_ms: None, pending: 0 };
         self.consumers.insert(name.clone(), (None, consumer));
         self.group.consumers += 1;
@@ -143,7 +143,7 @@ impl<'s> Editor<'s> {
             if let Some(consumer) = self.consumer(ctx, &new.consumer)? {
                 consumer.pending += 1;
                 let key = owned(&stream.owned_key(group, consumer, id));
-                ctx.txn()?.put(key, Bytes::new());
+                ctx.staging()?.put(key, Bytes::new());
             }
         }
         if old.is_none() {
@@ -152,14 +152,14 @@ impl<'s> Editor<'s> {
             }
             self.group.pending += 1;
         }
-        ctx.txn()?.put(owned(&self.stream.pending_key(&self.group, id)), new.encode().into());
+        ctx.staging()?.put(owned(&self.stream.pending_key(&self.group, id)), new.encode().into());
         Ok(())
     }
 
     /// Removes an entry from the pending list.
     pub(in crate::streams) fn remove_pending(&mut self, ctx: &mut Ctx<'_>, id: Id, old: &Pending) -> Outcome<()> {
         self.disown(ctx, id, &old.consumer)?;
-        ctx.txn()?.delete(owned(&self.stream.pending_key(&self.group, id)));
+        ctx.staging()?.delete(owned(&self.stream.pending_key(&self.group, id)));
         self.group.pending = self.group.pending.saturating_sub(1);
         self.first_pending_stale |= id == self.group.first_pending;
         Ok(())
@@ -177,7 +177,7 @@ impl<'s> Editor<'s> {
         if let Some(consumer) = self.consumer(ctx, consumer)? {
             consumer.pending = consumer.pending.saturating_sub(1);
             let key = owned(&stream.owned_key(group, consumer, id));
-            ctx.txn()?.delete(key);
+            ctx.staging()?.delete(key);
         }
         Ok(())
     }
@@ -192,7 +192,7 @@ impl<'s> Editor<'s> {
                 self.remove_pending(ctx, id, &pending)?;
             }
         }
-        ctx.txn()?.delete(owned(&self.stream.consumer_key(&self.group, name)));
+        ctx.staging()?.delete(owned(&self.stream.consumer_key(&self.group, name)));
         self.consumers.remove(name);
         self.group.consumers = self.group.consumers.saturating_sub(1);
         Ok(consumer.pending)
@@ -200,12 +200,12 @@ impl<'s> Editor<'s> {
 
     /// Removes the group. Its other records are deleted in the background, which is safe because group numbers are never reused.
     pub(in crate::streams) fn destroy(self, ctx: &mut Ctx<'_>) -> Outcome<()> {
-        ctx.txn()?.delete(owned(&self.stream.key(Part::Group, &[&self.name])));
+        ctx.staging()?.delete(owned(&self.stream.key(Part::Group, &[&self.name])));
         let pending = [Part::Pending, Part::Owned];
         let parts = std::iter::once(Part::Consumer).chain(pending.into_iter().filter(|_| self.group.pending > 0));
         for part in parts.filter(|_| self.group.consumers > 0) {
             let start = self.stream.key(part, &[&self.group.number.to_be_bytes()]);
-            ctx.txn()?.put_garbage_span(&start, owned(&successor(&start)));
+            ctx.staging()?.put_garbage_span(&start, owned(&successor(&start)));
         }
         Ok(())
     }
@@ -225,12 +225,12 @@ impl<'s> Editor<'s> {
         }
         if self.before.as_ref() != Some(&self.group) {
             let key = owned(&self.stream.key(Part::Group, &[&self.name]));
-            ctx.txn()?.put(key, self.group.encode().into());
+            ctx.staging()?.put(key, self.group.encode().into());
         }
         for (name, (before, consumer)) in &self.consumers {
             if *before != Some(*consumer) {
                 let key = owned(&self.stream.consumer_key(&self.group, name));
-                ctx.txn()?.put(key, consumer.encode().into());
+                ctx.staging()?.put(key, consumer.encode().into());
             }
         }
         Ok(())

@@ -60,12 +60,12 @@ pub(super) fn xreadgroup(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     // If one history exceeds a limit, none counts as delivered.
     let may_undo = plan.iter().filter(|(_, _, from)| matches!(from, From::History(_))).count() > 1;
     if may_undo {
-        ctx.txn()?.save();
+        ctx.staging()?.save();
     }
     let found = delivery.read(ctx, plan, group);
     if may_undo {
-        let txn = ctx.txn()?;
-        if found.is_ok() { txn.keep() } else { txn.undo() }
+        let staging = ctx.staging()?;
+        if found.is_ok() { staging.keep() } else { staging.undo() }
     }
     let found = found?;
     if let Some(wait) = delivery.request.wait().filter(|_| found.is_empty()) {

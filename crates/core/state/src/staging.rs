@@ -109,7 +109,7 @@ fn cost(op: &Op) -> usize {
 }
 
 /// One evaluation's access to the state.
-pub(crate) struct Txn<'a> {
+pub(crate) struct Staging<'a> {
     pub(crate) base: &'a dyn View,
     pub(crate) overlay: &'a mut Overlay,
     pub(crate) watches: &'a mut Watches,
@@ -119,7 +119,7 @@ pub(crate) struct Txn<'a> {
     pub(crate) observed: Cell<Option<u64>>,
 }
 
-impl Txn<'_> {
+impl Staging<'_> {
     /// Signals a changed key to WATCH, blocked clients and client tracking.
     pub(crate) fn touch(&mut self, db: u16, key: &[u8]) {
         allow_waiting();
@@ -464,17 +464,17 @@ impl Txn<'_> {
     }
 }
 
-impl View for Txn<'_> {
+impl View for Staging<'_> {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
-        Txn::get(self, key)
+        Staging::get(self, key)
     }
 
     fn scan(&self, start: &[u8], end: &[u8], visit: Visit<'_>) -> Result<(), EngineError> {
-        Txn::scan(self, start, end, visit)
+        Staging::scan(self, start, end, visit)
     }
 
     fn scan_reverse(&self, start: &[u8], end: &[u8], visit: Visit<'_>) -> Result<(), EngineError> {
-        Txn::scan_reverse(self, start, end, visit)
+        Staging::scan_reverse(self, start, end, visit)
     }
 }
 

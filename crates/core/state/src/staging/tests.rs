@@ -1,6 +1,6 @@
 //! Checks savepoints against a model: a stack of map copies.
 
-use super::{Draft, Txn, cost};
+use super::{Draft, Staging, cost};
 use crate::awaited::Awaited;
 use crate::overlay::Overlay;
 use crate::watches::Watches;
@@ -40,7 +40,7 @@ proptest! {
     #[test]
     fn a_batch_makes_what_was_kept_and_changes_no_key_twice(steps in prop::collection::vec(step(), 0..60)) {
         let (mut overlay, mut watches, mut awaited) = (Overlay::new(), Watches::new(), Awaited::default());
-        let mut txn = Txn {
+        let mut staging = Staging {
             base: &MemEngine::new(),
             overlay: &mut overlay,
             watches: &mut watches,
@@ -53,35 +53,35 @@ proptest! {
             match step {
                 Step::Put(k) => {
                     let value = Bytes::from("v".repeat(n));
-                    txn.put(key(k), value.clone());
+                    staging.put(key(k), value.clone());
                     expected.insert(key(k), value);
                 }
                 Step::Delete(k) => {
-                    txn.delete(key(k));
+                    staging.delete(key(k));
                     expected.remove(&key(k));
                 }
                 Step::DeleteRange(a, b) => {
-                    txn.delete_range(key(a), key(b));
+                    staging.delete_range(key(a), key(b));
                     expected.retain(|k, _| k[0] < a || k[0] >= b);
                 }
                 Step::Save => {
-                    txn.save();
+                    staging.save();
                     saved.push(expected.clone());
                 }
-                Step::Keep if saved.pop().is_some() => txn.keep(),
+                Step::Keep if saved.pop().is_some() => staging.keep(),
                 Step::Undo if !saved.is_empty() => {
-                    txn.undo();
+                    staging.undo();
                     expected = saved.pop().unwrap();
                 }
                 Step::Keep | Step::Undo => {}
             }
             for k in 0..8 {
-                prop_assert_eq!(txn.get(&key(k)).unwrap(), expected.get(&key(k)).cloned());
+                prop_assert_eq!(staging.get(&key(k)).unwrap(), expected.get(&key(k)).cloned());
             }
         }
-        saved.iter().for_each(|_| txn.keep());
-        let size = txn.draft.size();
-        let batch = txn.take_batch();
+        saved.iter().for_each(|_| staging.keep());
+        let size = staging.draft.size();
+        let batch = staging.take_batch();
         prop_assert_eq!(size, batch.ops.iter().map(cost).sum::<usize>());
         let (mut made, mut changed, mut twice) = (BTreeMap::new(), BTreeSet::new(), false);
         for op in batch.ops {
