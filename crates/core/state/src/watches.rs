@@ -19,7 +19,7 @@ const SHARD_LIMIT: usize = 262_144;
 pub struct Watches {
     /// database → user key → sessions, in the order they came.
     keys: BTreeMap<u16, BTreeMap<Bytes, Vec<SessionId>>>,
-    sessions: BTreeMap<SessionId, Session>,
+    sessions: BTreeMap<SessionId, ClientWatches>,
     total: usize,
     /// Watches on other shards whose sessions have dropped them.
     ended: Vec<ForeignWatches>,
@@ -39,7 +39,7 @@ pub struct ForeignWatches {
 }
 
 #[derive(Debug, Default)]
-struct Session {
+struct ClientWatches {
     dirty: bool,
     keys: BTreeMap<(u16, Bytes), Watched>,
     foreign: Option<Box<ForeignWatches>>,
@@ -94,7 +94,7 @@ impl Watches {
     /// Prepares `session` to add to its earlier watches. If this leader does not know them, an earlier leader did, and
     /// the session is marked dirty: its keys may have changed since.
     pub fn resume(&mut self, session: SessionId) {
-        self.sessions.entry(session).or_insert_with(|| Session { dirty: true, ..Session::default() });
+        self.sessions.entry(session).or_insert_with(|| ClientWatches { dirty: true, ..ClientWatches::default() });
     }
 
     /// Drops a session's watches: UNWATCH, DISCARD, or the connection closed.

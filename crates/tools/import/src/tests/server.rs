@@ -61,7 +61,7 @@ struct Shard {
     scripts: Scripts,
     /// Units of work; each is proposed and applied by itself.
     sequence: u64,
-    sessions: u64,
+    connections: u64,
     /// Keys that changed and were not told to the subscriber.
     changed: Vec<Bytes>,
     /// How long it takes to read a page of a hash.
@@ -126,7 +126,7 @@ impl Server {
             rng: Rng::new(1),
             scripts: Scripts::default(),
             sequence: 0,
-            sessions: 0,
+            connections: 0,
             changed: Vec::new(),
             delay,
         })))
@@ -173,14 +173,14 @@ impl Server {
     pub fn address(&self) -> Address {
         let server = self.clone();
         listen(move || {
-            let mut session = Session::new(server.clone());
-            Box::new(move |name, words| session.answer(name, words))
+            let mut connection = ConnectionState::new(server.clone());
+            Box::new(move |name, words| connection.answer(name, words))
         })
     }
 }
 
 /// A connection.
-struct Session {
+struct ConnectionState {
     server: Server,
     id: SessionId,
     watches: bool,
@@ -188,11 +188,11 @@ struct Session {
     is_subscribed: bool,
 }
 
-impl Session {
-    fn new(server: Server) -> Session {
-        server.lock().sessions += 1;
-        let id = SessionId { node: NodeId(1), client: server.lock().sessions };
-        Session { server, id, watches: false, queue: None, is_subscribed: false }
+impl ConnectionState {
+    fn new(server: Server) -> ConnectionState {
+        server.lock().connections += 1;
+        let id = SessionId { node: NodeId(1), client: server.lock().connections };
+        ConnectionState { server, id, watches: false, queue: None, is_subscribed: false }
     }
 
     fn answer(&mut self, name: &str, words: &[Bytes]) -> Vec<Reply> {

@@ -55,13 +55,13 @@ pub struct Watching {
     follows: bool,
     /// The requests of connections whose streams are not open yet.
     opening: BTreeMap<u64, Vec<RequestUnion>>,
-    sessions: BTreeMap<u64, Session>,
+    watchers: BTreeMap<u64, WatchStream>,
     /// The number of polls so far.
     polls: u64,
 }
 
 /// The stream of a connection.
-struct Session {
+struct WatchStream {
     stream: StreamId,
     /// It waits for the history.
     reads: bool,
@@ -75,8 +75,8 @@ impl Watching {
     /// Closes a connection's stream.
     pub fn close(&mut self, connection: u64) {
         self.opening.remove(&connection);
-        if let (Some(session), Some(hub)) = (self.sessions.remove(&connection), &mut self.hub) {
-            hub.close(session.stream);
+        if let (Some(watcher), Some(hub)) = (self.watchers.remove(&connection), &mut self.hub) {
+            hub.close(watcher.stream);
         }
     }
 }
@@ -88,17 +88,17 @@ impl SimNode {
             self.watching.close(connection);
         }
         let progress = listen.progress.then_some(RequestUnion::ProgressRequest(WatchProgressRequest {}));
-        let Watching { hub, sessions, opening, polls, .. } = &mut self.watching;
-        let (Some(hub), Some(session)) = (hub, sessions.get_mut(&connection)) else {
+        let Watching { hub, watchers, opening, polls, .. } = &mut self.watching;
+        let (Some(hub), Some(watcher)) = (hub, watchers.get_mut(&connection)) else {
             let creates = listen.watchers.into_iter().map(RequestUnion::CreateRequest);
             opening.insert(connection, creates.chain(progress).collect());
             return self.ask(Ask::Admit(connection), now, out);
         };
-        hub.request(session.stream, WatchRequest { request_union: progress }, 0);
+        hub.request(watcher.stream, WatchRequest { request_union: progress }, 0);
         *polls += 1;
-        (session.poll, session.listens) = (*polls, true);
+        (watcher.poll, watcher.listens) = (*polls, true);
         let wait = Duration::from_millis(u64::from(listen.wait_ms));
-        out.push(NodeEffect::wake(wait, Wake::PollEnds(connection, session.poll)));
+        out.push(NodeEffect::wake(wait, Wake::PollEnds(connection, watcher.poll)));
         self.tell(connection, now, out);
     }
 
@@ -131,14 +131,14 @@ impl SimNode {
             }
             Wake::Follow => self.follow(now, out),
             Wake::Read(connection, stream) => {
-                if let Some(session) = self.watching.sessions.get_mut(&connection).filter(|s| s.stream == stream) {
-                    session.reads = false;
+                if let Some(watcher) = self.watching.watchers.get_mut(&connection).filter(|s| s.stream == stream) {
+                    watcher.reads = false;
                     self.tell(connection, now, out);
                 }
             }
             Wake::PollEnds(connection, poll) => {
-                if let Some(session) = self.watching.sessions.get_mut(&connection).filter(|s| s.poll == poll)
-                    && std::mem::take(&mut session.listens)
+                if let Some(watcher) = self.watching.watchers.get_mut(&connection).filter(|s| s.poll == poll)
+                    && std::mem::take(&mut watcher.listens)
                 {
                     out.push(NodeEffect::Replies(connection, vec![Listen::reply(&[])]));
                 }
@@ -175,7 +175,7 @@ impl SimNode {
         for request in requests {
             hub.request(stream, WatchRequest { request_union: Some(request) }, present);
         }
-        self.watching.sessions.insert(connection, Session { stream, reads: false, poll: 0, listens: true });
+        self.watching.watchers.insert(connection, WatchStream { stream, reads: false, poll: 0, listens: true });
         self.tell(connection, now, out);
         if !std::mem::replace(&mut self.watching.follows, true) {
             self.ask(Ask::Skip, now, out);
@@ -200,9 +200,9 @@ impl SimNode {
 
     /// Sends the pending responses to a client that is polling. Those of other clients pile up in the hub.
     fn tell(&mut self, connection: u64, now: Mono, out: &mut Vec<NodeEffect>) {
-        let Watching { hub: Some(hub), sessions, .. } = &mut self.watching else { return };
-        let Some(session) = sessions.get_mut(&connection).filter(|s| s.listens && !s.reads) else { return };
-        let stream = session.stream;
+        let Watching { hub: Some(hub), watchers, .. } = &mut self.watching else { return };
+        let Some(watcher) = watchers.get_mut(&connection).filter(|s| s.listens && !s.reads) else { return };
+        let stream = watcher.stream;
         let mut answers = Vec::new();
         let behind = loop {
             match hub.next(stream) {
@@ -211,7 +211,7 @@ impl SimNode {
                 Next::Wait => break None,
             }
         };
-        (session.listens, session.reads) = (answers.is_empty(), behind.is_some());
+        (watcher.listens, watcher.reads) = (answers.is_empty(), behind.is_some());
         if !answers.is_empty() {
             out.push(NodeEffect::Replies(connection, vec![Listen::reply(&answers)]));
         }

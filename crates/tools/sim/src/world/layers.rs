@@ -218,22 +218,18 @@ impl World {
                 self.act(|actors, scene, out| {
                     if let Some(layers) = &mut actors.layers {
                         layers.complete(id, incarnation, number, answer, scene, out);
-
-                        /// The reports of the nodes that `from` reaches, in JSON.
-                        fn gather_purge(&mut self, from: NodeId, request: &PurgeRequest) -> Reply {
-                            let mut reports = BTreeMap::new();
-                            for id in reachable_from(&self.nodes, &self.network, from) {
-                                self.with(id, None, |node, _, _, out| {
-                                    drop(reports.insert(id.0, node.purge(request, out)))
-                                });
-                            }
-                            Reply::Bulk(
-                                serde_json::to_vec(&reports).expect("numbers and strings have a JSON form").into(),
-                            )
-                        }
                     }
                 });
             }
         }
+    }
+
+    /// The reports of the nodes that `from` reaches, in JSON.
+    fn gather_purge(&mut self, from: NodeId, request: &PurgeRequest) -> Reply {
+        let mut reports = BTreeMap::new();
+        for id in reachable_from(&self.nodes, &self.network, from) {
+            self.with(id, None, |node, _, _, out| drop(reports.insert(id.0, node.purge(request, out))));
+        }
+        Reply::Bulk(serde_json::to_vec(&reports).expect("numbers and strings have a JSON form").into())
     }
 }

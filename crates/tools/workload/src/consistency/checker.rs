@@ -32,7 +32,7 @@ struct Seen {
 type Floors = BTreeMap<Bytes, Seen>;
 
 #[derive(Default)]
-struct Session {
+struct ReadState {
     level: Consistency,
     floors: Floors,
 }
@@ -95,7 +95,7 @@ pub(super) fn check(history: &[Operation], prefix: &str, drift_ppm: u64) -> Resu
     }
     let writes = index_writes(history, &operations);
     let mut checker = Checker { history, drift_ppm, writes, tokens: BTreeMap::new(), coverage: Vec::new() };
-    let mut sessions: BTreeMap<u64, Session> = BTreeMap::new();
+    let mut sessions: BTreeMap<u64, ReadState> = BTreeMap::new();
     for (position, events) in &operations {
         let session = sessions.entry(history[*position].connection).or_default();
         events.iter().try_for_each(|event| checker.apply(session, *position, event))?;
@@ -129,7 +129,7 @@ fn raise(floors: &mut Floors, key: &Bytes, seen: Seen) {
 }
 
 impl Checker<'_> {
-    fn apply(&mut self, session: &mut Session, position: usize, event: &Event) -> Result<(), Violation> {
+    fn apply(&mut self, session: &mut ReadState, position: usize, event: &Event) -> Result<(), Violation> {
         let operation = &self.history[position];
         match event {
             Event::LevelSet(level) => session.level = *level,

@@ -46,7 +46,7 @@ const SPLIT_COMMANDS: u32 = 40;
 type Words = Vec<Bytes>;
 
 #[derive(Debug, Default)]
-struct Session {
+struct ConnectionState {
     queued: Option<Vec<Words>>,
     watched: Vec<(Bytes, u64)>,
 }
@@ -61,7 +61,7 @@ pub(crate) struct Server {
     other: Option<(Model, u32)>,
     /// An acknowledged write that waits, and for how many commands.
     late: Option<(Words, u32)>,
-    sessions: BTreeMap<u64, Session>,
+    connections: BTreeMap<u64, ConnectionState>,
     versions: BTreeMap<Bytes, u64>,
     flaw: Option<Flaw>,
     clock_error_ms: u64,
@@ -77,7 +77,7 @@ impl Server {
             past: Model::at(EPOCH_MS),
             other: None,
             late: None,
-            sessions: BTreeMap::new(),
+            connections: BTreeMap::new(),
             versions: BTreeMap::new(),
             flaw,
             clock_error_ms: clock_error.as_millis() as u64,
@@ -104,18 +104,18 @@ impl Server {
     pub(crate) fn run(&mut self, connection: u64, words: &Words, now: Mono) -> Reply {
         self.tick(now);
         let name = words[0].to_ascii_uppercase();
-        let session = self.sessions.entry(connection).or_default();
+        let state = self.connections.entry(connection).or_default();
         match &name[..] {
-            b"MULTI" => session.queued = Some(Vec::new()),
-            b"DISCARD" => *session = Session::default(),
+            b"MULTI" => state.queued = Some(Vec::new()),
+            b"DISCARD" => *state = ConnectionState::default(),
             b"EXEC" => return self.exec(connection),
             b"WATCH" => {
                 let versions = &self.versions;
                 let seen = words[1..].iter().map(|k| (k.clone(), versions.get(k).copied().unwrap_or(0)));
-                session.watched.extend(seen);
+                state.watched.extend(seen);
             }
             _ => {
-                if let Some(queue) = &mut session.queued {
+                if let Some(queue) = &mut state.queued {
                     queue.push(words.clone());
                     return Reply::Simple("QUEUED".into());
                 }
@@ -222,9 +222,9 @@ impl Server {
     }
 
     fn exec(&mut self, connection: u64) -> Reply {
-        let session = self.sessions.remove(&connection).unwrap_or_default();
-        let Some(queue) = session.queued else { return Reply::error("ERR EXEC without MULTI") };
-        let changed = session.watched.iter().any(|(key, seen)| self.versions.get(key).copied().unwrap_or(0) != *seen);
+        let state = self.connections.remove(&connection).unwrap_or_default();
+        let Some(queue) = state.queued else { return Reply::error("ERR EXEC without MULTI") };
+        let changed = state.watched.iter().any(|(key, seen)| self.versions.get(key).copied().unwrap_or(0) != *seen);
         if changed && !self.strikes(Flaw::ForgetsWatches) {
             return Reply::NullArray;
         }

@@ -10,8 +10,8 @@
 //! Invariant: a standby is promoted only when all mirrors are at one restore point, and no earlier follower can write to them.
 
 mod checkpoint;
+mod epoch;
 mod promote;
-mod session;
 mod source;
 
 pub use promote::promote;
@@ -22,7 +22,7 @@ use crate::{Control, Error, Options, Target, request};
 use api::{BeginRestore, ClientError, ErrorCode, TakeOverStandby};
 use backup::Archive;
 use cluster::ClusterMap;
-use session::Session;
+use epoch::EpochWriter;
 use source::Source;
 use std::time::{Duration, Instant};
 use stdx::WallMs;
@@ -66,8 +66,8 @@ pub fn follow(
     let identity = TakeOverStandby { follower: options.request_id, epoch, source, promotes: false };
     let source = Source::open(archive, source, options, control)?;
     let connection = Connection::new(client, &target, options.timeout, control);
-    let session = Session::begin(&connection, options, identity)?;
-    match (Follower { archive, control, source, session, is_session_valid: true, has_failed: false }).run() {
+    let writer = EpochWriter::begin(&connection, options, identity)?;
+    match (Follower { archive, control, source, writer, is_writer_valid: true, has_failed: false }).run() {
         Err(_) if control.check().is_err() => Ok(FollowEnd::Stopped),
         ended => ended,
     }
@@ -92,8 +92,8 @@ struct Follower<'a> {
     archive: &'a Archive,
     control: &'a Control,
     source: Source<'a>,
-    session: Session<'a>,
-    is_session_valid: bool,
+    writer: EpochWriter<'a>,
+    is_writer_valid: bool,
     /// Whether the cluster has failed a call since the standby was last up to date.
     has_failed: bool,
 }
@@ -123,7 +123,7 @@ impl Follower<'_> {
             Error::Backup(error) if error.is_transient() => POLL_INTERVAL,
             Error::Backup(_) | Error::Scratch(_) => RETRY_PAUSE + attempt,
             _ => {
-                self.is_session_valid = false;
+                self.is_writer_valid = false;
                 if std::mem::replace(&mut self.has_failed, true) { RETRY_PAUSE } else { Duration::ZERO }
             }
         }
@@ -131,19 +131,19 @@ impl Follower<'_> {
 
     /// Applies all that the archive has.
     fn poll(&mut self) -> Result<Option<FollowEnd>, Error> {
-        if !self.is_session_valid
-            && let Some(end) = self.renew_session()?
+        if !self.is_writer_valid
+            && let Some(end) = self.renew_writer()?
         {
             return Ok(Some(end));
         }
-        self.session.describe()?;
+        self.writer.describe()?;
         let timeline = self.archive.newest_schedule()?;
         loop {
-            self.session.settle()?;
-            if let Some(checkpoint) = &self.session.checkpoint {
+            self.writer.settle()?;
+            if let Some(checkpoint) = &self.writer.checkpoint {
                 self.control.set_following(WallMs(checkpoint.position.cursor.time_ms));
             }
-            if self.source.advance(&mut self.session, &timeline, ERASURE_WAIT)? {
+            if self.source.advance(&mut self.writer, &timeline, ERASURE_WAIT)? {
                 self.has_failed = false;
                 return Ok(None);
             }
@@ -151,8 +151,8 @@ impl Follower<'_> {
     }
 
     /// Begins again from the stored checkpoint, unless the standby is no longer this follower's.
-    fn renew_session(&mut self) -> Result<Option<FollowEnd>, Error> {
-        let Session { connection, options, identity, restore, .. } = self.session;
+    fn renew_writer(&mut self) -> Result<Option<FollowEnd>, Error> {
+        let EpochWriter { connection, options, identity, restore, .. } = self.writer;
         let map = connection.call(None, |client| client.map())?;
         let Some((_, standby)) = map.standby().filter(|(id, _)| *id == restore) else {
             return Ok(Some(FollowEnd::Ended));
@@ -161,8 +161,8 @@ impl Follower<'_> {
             return Ok(Some(FollowEnd::TakenOver));
         }
         let epoch = standby.follower.epoch.max(identity.epoch) + 1;
-        self.session = Session::begin(connection, options, TakeOverStandby { epoch, ..identity })?;
-        self.is_session_valid = true;
+        self.writer = EpochWriter::begin(connection, options, TakeOverStandby { epoch, ..identity })?;
+        self.is_writer_valid = true;
         Ok(None)
     }
 }

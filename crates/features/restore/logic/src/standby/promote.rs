@@ -1,7 +1,7 @@
 //! Promotes a standby: takes over from its follower, applies the rest of the archive, and publishes the restore.
 
 use super::checkpoint::Checkpoint;
-use super::session::{Session, loaded_shards};
+use super::epoch::{EpochWriter, loaded_shards};
 use super::source::Source;
 use crate::connection::Connection;
 use crate::scope::Scope;
@@ -33,11 +33,11 @@ pub fn promote(
     let (follower, epoch) = (options.request_id, previous.epoch + 1);
     let identity = TakeOverStandby { follower, epoch, source: previous.source, promotes: true };
     let connection = Connection::new(client, &target, options.timeout, control);
-    let mut session = Session::begin(&connection, options, identity)?;
+    let mut writer = EpochWriter::begin(&connection, options, identity)?;
 
     control.set_phase("Catching up");
-    let prepared = prepare(&mut session, archive.zip(source), &target);
-    if prepared.is_err() && !is_final(&session) {
+    let prepared = prepare(&mut writer, archive.zip(source), &target);
+    if prepared.is_err() && !is_final(&writer) {
         // Lets a follower resume. If this fails too, the promotion has to be repeated.
         let (_deferred, identity) = (control.defer_stop(), TakeOverStandby { promotes: false, ..identity });
         let _ = connection.post::<StandbyCheckpoint>(Operation::TakeOverStandby, None, &identity);
@@ -46,18 +46,18 @@ pub fn promote(
 
     control.set_phase("Publishing");
     checkpoint.position.is_final = true;
-    session.save(checkpoint)?;
-    let access = connection.call(None, |client| client.publish_restore(session.restore, &request))?;
+    writer.save(checkpoint)?;
+    let access = connection.call(None, |client| client.publish_restore(writer.restore, &request))?;
     Ok(Report { access: Some(access).filter(|_| request.users.is_some()), ..report })
 }
 
-fn is_final(session: &Session<'_>) -> bool {
-    session.checkpoint.as_ref().is_some_and(|checkpoint| checkpoint.position.is_final)
+fn is_final(writer: &EpochWriter<'_>) -> bool {
+    writer.checkpoint.as_ref().is_some_and(|checkpoint| checkpoint.position.is_final)
 }
 
 /// Does everything that can be undone.
 fn prepare(
-    session: &mut Session<'_>,
+    writer: &mut EpochWriter<'_>,
     source: Option<(&Archive, Source<'_>)>,
     target: &ClusterMap,
 ) -> Result<(Checkpoint, PublishRestore, Report), Error> {
@@ -65,21 +65,21 @@ fn prepare(
     if let Some((archive, mut source)) = source {
         // Read once, so that a source that still writes cannot keep the promotion from ending.
         let timeline = archive.newest_schedule()?;
-        while !is_final(session) && !source.advance(session, &timeline, Duration::ZERO)? {}
+        while !is_final(writer) && !source.advance(writer, &timeline, Duration::ZERO)? {}
         last_erasure_ms = Some(archive.erasures()?.into_values().max().map_or(0, |time| time.0));
         damage = timeline.damage.map(|damage| format!("later restore points cannot be read: {damage}"));
     }
     let unusable = |why: &str| Error::Usage(format!("the standby {why}, and needs the archive to reach one"));
-    let checkpoint = session.checkpoint.clone().ok_or_else(|| unusable("holds no complete restore point"))?;
+    let checkpoint = writer.checkpoint.clone().ok_or_else(|| unusable("holds no complete restore point"))?;
     if checkpoint.position.sent_ms > checkpoint.position.cursor.time_ms {
         return Err(unusable("is between two restore points"));
     }
-    // The session has not settled before, so this also records the final time and slots.
-    session.settle()?;
-    let mut report = describe(session, &checkpoint, target)?;
+    // The writer has not settled before, so this also records the final time and slots.
+    writer.settle()?;
+    let mut report = describe(writer, &checkpoint, target)?;
     report.notes.extend(damage.into_iter().chain(erasure_warning(&checkpoint, last_erasure_ms)));
     let plan = checkpoint.plan();
-    let scope = Scope::new(&plan, &request::selections(&plan, session.options)?, target, session.options);
+    let scope = Scope::new(&plan, &request::selections(&plan, writer.options)?, target, writer.options);
     let mut system = SystemRecords::new(scope.users);
     system.apply(checkpoint.system.records());
     let request = scope.publication(loaded_shards(&checkpoint.position.mirrors), system.into_users()?);
@@ -87,9 +87,9 @@ fn prepare(
     Ok((checkpoint, request, report))
 }
 
-fn describe(session: &Session<'_>, checkpoint: &Checkpoint, target: &ClusterMap) -> Result<Report, Error> {
-    let (plan, restore) = (checkpoint.plan(), session.describe()?);
-    let request = request::begin(&plan, &request::selections(&plan, session.options)?, target, session.options);
+fn describe(writer: &EpochWriter<'_>, checkpoint: &Checkpoint, target: &ClusterMap) -> Result<Report, Error> {
+    let (plan, restore) = (checkpoint.plan(), writer.describe()?);
+    let request = request::begin(&plan, &request::selections(&plan, writer.options)?, target, writer.options);
     let namespaces = request.namespaces.into_iter().map(|namespace| RestoredNamespace {
         source: namespace.name.clone(),
         name: namespace.name,

@@ -1,7 +1,7 @@
 //! Takes a standby to the next restore point of its source: through the log if it can, or else by loading new shards.
 
 use super::checkpoint::{Checkpoint, Position, SystemShard};
-use super::session::{Mirrors, Session};
+use super::epoch::{EpochWriter, Mirrors};
 use crate::erasures::SourceErasures;
 use crate::{Control, Error, Options, request};
 use backup::{Archive, Cursor, Plan, Step, StoreError, Timeline};
@@ -56,17 +56,17 @@ impl<'a> Source<'a> {
     /// An erasure after that end is waited for up to `erasure_wait`, because the log applies it more cheaply than a reload.
     pub fn advance(
         &mut self,
-        session: &mut Session<'_>,
+        writer: &mut EpochWriter<'_>,
         timeline: &Timeline,
         erasure_wait: Duration,
     ) -> Result<bool, Error> {
-        let reached = session.checkpoint.as_ref().map_or(0, |checkpoint| checkpoint.position.cursor.time_ms);
+        let reached = writer.checkpoint.as_ref().map_or(0, |checkpoint| checkpoint.position.cursor.time_ms);
         // After the timeline was read, so that the keys are at least as new as its entries.
         let shredded = self.keys.as_ref().map(|keys| self.opener.refresh(keys, WallMs(reached))).transpose()?;
         let shredded_ms = shredded.flatten().map_or(0, |time| time.0);
-        if let Some(checkpoint) = session.checkpoint.clone() {
+        if let Some(checkpoint) = writer.checkpoint.clone() {
             let lacks_erasure = shredded_ms > checkpoint.position.erased_ms.max(reached);
-            let why = match self.follow(session, timeline, checkpoint) {
+            let why = match self.follow(writer, timeline, checkpoint) {
                 Ok(Followed::Advanced) => return Ok(false),
                 Ok(Followed::AtEnd) if lacks_erasure && self.advanced_at.elapsed() >= erasure_wait => {
                     "the source has erased subjects after its last restore point".to_owned()
@@ -80,10 +80,15 @@ impl<'a> Source<'a> {
             };
             self.control.announce(format!("Loading all data again: {why}."));
         }
-        self.reload(session, timeline, shredded_ms).map(|()| false)
+        self.reload(writer, timeline, shredded_ms).map(|()| false)
     }
 
-    fn follow(&mut self, session: &mut Session<'_>, timeline: &Timeline, from: Checkpoint) -> Result<Followed, Error> {
+    fn follow(
+        &mut self,
+        writer: &mut EpochWriter<'_>,
+        timeline: &Timeline,
+        from: Checkpoint,
+    ) -> Result<Followed, Error> {
         let Position { cursor, mirrors, has_subject_keys, .. } = &from.position;
         if from.position.history != self.archive.chosen() {
             return Ok(Followed::Broken(format!("the standby has followed history {}", from.position.history)));
@@ -108,7 +113,7 @@ impl<'a> Source<'a> {
             return Ok(Followed::Broken(format!("the archive no longer has the log of shard {}", shard.0)));
         }
         match self.read(&step.plan, mirrors)? {
-            Ok(entries) => self.apply(session, from, step, entries).map(|()| Followed::Advanced),
+            Ok(entries) => self.apply(writer, from, step, entries).map(|()| Followed::Advanced),
             Err(why) => Ok(Followed::Broken(why.to_owned())),
         }
     }
@@ -134,7 +139,7 @@ impl<'a> Source<'a> {
 
     fn apply(
         &mut self,
-        session: &mut Session<'_>,
+        writer: &mut EpochWriter<'_>,
         mut from: Checkpoint,
         Step { plan, cursor, .. }: Step,
         entries: Vec<(ShardId, Batch)>,
@@ -143,17 +148,17 @@ impl<'a> Source<'a> {
         next.position.mirrors.retain(|shard, _| indexes.contains_key(shard));
         next.position.erased_ms = next.position.erased_ms.max(self.erased_by(plan.time)?);
         if plan.shards.iter().any(|s| s.id != ShardId::SYSTEM && !next.position.mirrors.contains_key(&s.id.0)) {
-            let new = session.arrange(&plan, &next.position.mirrors)?;
-            self.load(session, &plan.filter(|shard| new.contains_key(&shard.0)), new, &mut next)?;
+            let new = writer.arrange(&plan, &next.position.mirrors)?;
+            self.load(writer, &plan.filter(|shard| new.contains_key(&shard.0)), new, &mut next)?;
         }
         // A follower that is told to stop leaves the shards at a restore point.
         let _deferred = self.control.defer_stop();
         if entries.iter().any(|(shard, _)| *shard != ShardId::SYSTEM) {
             next.position.sent_ms = next.position.sent_ms.max(cursor.time_ms);
             from.position.sent_ms = next.position.sent_ms;
-            session.save(from)?;
+            writer.save(from)?;
         }
-        session.load(&mut next.position.mirrors, |loader, mirrors| {
+        writer.load(&mut next.position.mirrors, |loader, mirrors| {
             for (shard, mut entry) in entries {
                 match mirrors.get(&shard.0) {
                     Some(mirror) if self.keys.is_some() => {
@@ -167,14 +172,14 @@ impl<'a> Source<'a> {
             Ok(())
         })?;
         (next.position.cursor, next.map) = (cursor, plan.map);
-        self.arrive(session, next)
+        self.arrive(writer, next)
     }
 
     /// Loads the end of a timeline into new shards, without the subjects that were shredded by `shredded_ms`.
-    fn reload(&mut self, session: &mut Session<'_>, timeline: &Timeline, shredded_ms: u64) -> Result<(), Error> {
+    fn reload(&mut self, writer: &mut EpochWriter<'_>, timeline: &Timeline, shredded_ms: u64) -> Result<(), Error> {
         self.control.set_phase("Reading the catalog");
         let plan = self.archive.plan_end(timeline)?;
-        if plan.map.backups.source != session.identity.source {
+        if plan.map.backups.source != writer.identity.source {
             return Err(another_source());
         }
         let position = Position {
@@ -188,19 +193,25 @@ impl<'a> Source<'a> {
             is_final: false,
         };
         let mut next = Checkpoint { position, map: plan.map.clone(), system: SystemShard::default() };
-        let new = session.arrange(&plan, &Mirrors::new())?;
-        self.load(session, &plan, new, &mut next)?;
-        self.arrive(session, next)
+        let new = writer.arrange(&plan, &Mirrors::new())?;
+        self.load(writer, &plan, new, &mut next)?;
+        self.arrive(writer, next)
     }
 
     /// Loads empty mirrors as a restore does, and adds them to a checkpoint.
-    fn load(&self, session: &Session<'_>, plan: &Plan, mut new: Mirrors, next: &mut Checkpoint) -> Result<(), Error> {
+    fn load(
+        &self,
+        writer: &EpochWriter<'_>,
+        plan: &Plan,
+        mut new: Mirrors,
+        next: &mut Checkpoint,
+    ) -> Result<(), Error> {
         self.control.set_plan(plan.time, plan.bytes);
         self.control.set_done(0);
         self.control.set_phase("Loading");
-        let erasures = SourceErasures::open(self.archive, plan, session.options)?;
-        let selections = request::selections(plan, session.options)?;
-        session.load(&mut new, |loader, mirrors| {
+        let erasures = SourceErasures::open(self.archive, plan, writer.options)?;
+        let selections = request::selections(plan, writer.options)?;
+        writer.load(&mut new, |loader, mirrors| {
             let apply = &mut |source: ShardId, batch: Batch, done| {
                 self.control.set_done(done);
                 if let Some(mirror) = mirrors.get_mut(&source.0) {
@@ -215,7 +226,7 @@ impl<'a> Source<'a> {
                 // The log that follows is applied as it is, so it needs the source's very records.
                 return self.archive.replay(plan, apply);
             }
-            let left_out = erasures.replay(self.archive, plan, &selections, session.connection, apply)?;
+            let left_out = erasures.replay(self.archive, plan, &selections, writer.connection, apply)?;
             next.position.incomplete_keys += left_out.incomplete_keys;
             Ok(())
         })?;
@@ -223,9 +234,9 @@ impl<'a> Source<'a> {
         Ok(())
     }
 
-    fn arrive(&mut self, session: &mut Session<'_>, mut next: Checkpoint) -> Result<(), Error> {
+    fn arrive(&mut self, writer: &mut EpochWriter<'_>, mut next: Checkpoint) -> Result<(), Error> {
         next.system.drop_history();
-        session.save(next)?;
+        writer.save(next)?;
         self.advanced_at = Instant::now();
         Ok(())
     }

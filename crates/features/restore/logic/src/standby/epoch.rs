@@ -1,5 +1,5 @@
 //! One epoch of a follower: its changes to the standby's shards and checkpoint. After a failed call their state is unknown, and the
-//! follower begins a new session.
+//! follower begins a new epoch.
 
 use super::checkpoint::{Checkpoint, Mirror};
 use crate::connection::Connection;
@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub type Mirrors = BTreeMap<u32, Mirror>;
 
 /// See the module.
-pub struct Session<'a> {
+pub struct EpochWriter<'a> {
     pub connection: &'a Connection<'a>,
     pub options: &'a Options,
     pub identity: TakeOverStandby,
@@ -30,24 +30,24 @@ pub struct Session<'a> {
     is_settled: bool,
 }
 
-impl<'a> Session<'a> {
+impl<'a> EpochWriter<'a> {
     /// Fences the previous follower. Whatever that has sent is covered by the checkpoint's `sent_ms`.
     pub fn begin(
         connection: &'a Connection<'a>,
         options: &'a Options,
         identity: TakeOverStandby,
-    ) -> Result<Session<'a>, Error> {
+    ) -> Result<EpochWriter<'a>, Error> {
         let stored: StandbyCheckpoint = connection.post(Operation::TakeOverStandby, None, &identity)?;
         let restore = stored.restore;
-        let mut session =
-            Session { connection, options, identity, restore, checkpoint: None, sequence: 0, is_settled: false };
-        let described = connection.await_shards(&session.describe()?)?;
+        let mut writer =
+            EpochWriter { connection, options, identity, restore, checkpoint: None, sequence: 0, is_settled: false };
+        let described = connection.await_shards(&writer.describe()?)?;
         if let Some(mut checkpoint) = Checkpoint::decode(stored)?
-            && session.claim(&described, &mut checkpoint.position.mirrors)?
+            && writer.claim(&described, &mut checkpoint.position.mirrors)?
         {
-            session.checkpoint = Some(checkpoint);
+            writer.checkpoint = Some(checkpoint);
         }
-        Ok(session)
+        Ok(writer)
     }
 
     /// Returns whether every shard still has the parts that it had.
@@ -68,7 +68,7 @@ impl<'a> Session<'a> {
         Ok(true)
     }
 
-    /// Fails if the session has ended.
+    /// Fails if the epoch has ended.
     pub fn describe(&self) -> Result<Restore, Error> {
         self.check_epoch(self.connection.renew(self.restore)?)
     }
