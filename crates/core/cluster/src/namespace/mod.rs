@@ -111,7 +111,7 @@ pub struct NamespaceRecord {
     /// The number of its shards is changing. Needs `Feature::Resizes`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub resize: Option<Resize>,
-    /// Its sites, if it is an available namespace. Needs `Feature::Sites`.
+    /// The sites, if this is an available namespace. Needs `Feature::Sites`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sites: Option<Sites>,
     /// Set if it is only a further site of that namespace. It cannot be found by name.
