@@ -9,8 +9,10 @@
 //! A release does not start on a data directory that records a cluster version above its own, and a version is used only once all
 //! directories record it. So no release meets data that it cannot read, even after a downgrade.
 
+mod gates;
+
 use crate::admin_command::{AdminCommand, Refusal};
-use crate::map::ClusterMap;
+use crate::map::Nodes;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fmt;
@@ -20,8 +22,8 @@ use std::fmt;
 #[serde(transparent)]
 pub struct ClusterVersion(pub u32);
 
-/// A format or message that earlier releases do not know. Its number is the first cluster version that allows it, and is never
-/// reused.
+/// A format or message that earlier releases do not know. Its number is the first cluster version that allows it, and never
+/// changes. Where one version allows several unrelated things, each has a constant of its own, which equals the version's variant.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u32)]
 pub enum Feature {
@@ -73,11 +75,10 @@ pub enum Feature {
     Tenants = 23,
     /// Privacy rules, erasures and sealed backups. An earlier release could not decode their messages, or keep their index.
     Privacy = 24,
-    /// Every format and message that release 0.2 adds: transactions across shards, sites, tenants' admins, merged archives, and
-    /// recovery from wrong clocks, full disks and damaged tables. An earlier release could not decode them.
-    Resilience = 25,
-    /// Every format and message that release 0.3 adds, such as the lineage of archives and sites. An earlier release could not decode them.
-    Lineage = 26,
+    /// Everything that release 0.2 adds. Code checks the gate that it needs, such as [`Feature::Transactions`] or [`Feature::Sites`].
+    Version25 = 25,
+    /// Everything that release 0.3 adds. Code checks the gate that it needs, such as [`Feature::Lineage`].
+    Version26 = 26,
 }
 
 impl Feature {
@@ -114,10 +115,10 @@ const ENABLED: &[(Feature, &str)] = &[
     (Feature::Tenants, "namespaces and users can have quotas, share the cluster fairly, and be metered"),
     (Feature::Privacy, "the data of a person can be exported and erased, also from backups"),
     (
-        Feature::Resilience,
+        Feature::Version25,
         "transactions can span shards, namespaces can have sites, and the cluster recovers from wrong clocks and failing disks",
     ),
-    (Feature::Lineage, "archives and sites tell copies and snapshots from the original"),
+    (Feature::Version26, "archives and sites tell copies and snapshots from the original"),
 ];
 
 impl ClusterVersion {
@@ -141,6 +142,74 @@ impl ClusterVersion {
     #[must_use]
     pub fn is_first(&self) -> bool {
         *self == ClusterVersion::FIRST
+    }
+
+    /// Checks that this cluster version allows a command.
+    ///
+    /// # Errors
+    /// When a node might not understand it.
+    pub fn permits(self, command: &AdminCommand) -> Result<(), Refusal> {
+        let needed = match command {
+            AdminCommand::Admit { record, .. } | AdminCommand::Join { record, .. } if !record.role.is_all() => {
+                Feature::Roles
+            }
+            AdminCommand::Invite { ca: Some(_), .. } | AdminCommand::InviteGateways { ca: Some(_), .. } => {
+                Feature::Identity
+            }
+            AdminCommand::InviteGateways { .. } => Feature::Roles,
+            AdminCommand::Certify { .. } => Feature::Identity,
+            AdminCommand::Invite { .. } | AdminCommand::Join { .. } | AdminCommand::Admission { by_token: true } => {
+                Feature::Tokens
+            }
+            AdminCommand::ClaimMove { .. } => Feature::MoveClaims,
+            AdminCommand::Resize { .. } => Feature::Resizes,
+            AdminCommand::Sites { .. } => Feature::Sites,
+            AdminCommand::CreateNamespace { layout: crate::Layout::Colocated, shards: Some(2..), .. } => {
+                Feature::Transactions
+            }
+            AdminCommand::CreateNamespace { settings, .. } | AdminCommand::SetNamespace { settings, .. }
+                if settings.sites.is_some() || settings.allows_conditions.is_some() =>
+            {
+                Feature::Sites
+            }
+            AdminCommand::Privacy { change } if change.is_extended() => Feature::ExtendedPrivacyRules,
+            AdminCommand::Split { .. } => Feature::Splits,
+            AdminCommand::CreateKeyspace { .. } | AdminCommand::LimitKeyspace { .. } => Feature::Keyspaces,
+            AdminCommand::Lose { emptied, .. } if !emptied.is_empty() => Feature::EmptyShards,
+            AdminCommand::Backup { change: crate::BackupChange::History(_) } => Feature::Lineage,
+            AdminCommand::Backup { change: crate::BackupChange::EndGrace } => Feature::RetentionGrace,
+            AdminCommand::Backup { change: crate::BackupChange::Start(spec) }
+                if !spec.archive_settings().is_default() =>
+            {
+                Feature::ArchiveSettings
+            }
+            AdminCommand::Backup { change: crate::BackupChange::Start(spec) }
+                if spec.subject_keys.is_some() || spec.region.is_some() =>
+            {
+                Feature::Privacy
+            }
+            AdminCommand::Backup { .. } => Feature::Backups,
+            AdminCommand::Merge { .. } => Feature::Merges,
+            AdminCommand::PauseBackups => Feature::PausedSchedules,
+            AdminCommand::Audit { .. } => Feature::Audit,
+            AdminCommand::Alerts { .. } => Feature::Observability,
+            AdminCommand::Quotas { .. } => Feature::Tenants,
+            AdminCommand::Restore { change: crate::RestoreChange::Drill(_) } => Feature::Drills,
+            AdminCommand::Restore { change: crate::RestoreChange::Standby(_) } => Feature::Standbys,
+            AdminCommand::Restore { .. } => Feature::Backups,
+            AdminCommand::Privacy { .. } => Feature::Privacy,
+            AdminCommand::ConstrainRegions { .. } => Feature::Residency,
+            AdminCommand::CreateNamespace { settings, .. } | AdminCommand::SetNamespace { settings, .. }
+                if settings.consistency.is_some() =>
+            {
+                Feature::ReadConsistency
+            }
+            AdminCommand::CreateNamespace { .. }
+            | AdminCommand::SetNamespace { .. }
+            | AdminCommand::DeleteNamespace { .. } => Feature::Namespaces,
+            _ => return Ok(()),
+        };
+        if self.allows(needed) { Ok(()) } else { Err(Refusal::NotYet(needed)) }
     }
 }
 
@@ -166,115 +235,37 @@ pub struct Rise {
     pub promised: BTreeSet<u64>,
 }
 
-impl ClusterMap {
-    /// Checks that the cluster version allows a command.
-    ///
-    /// # Errors
-    /// When a node might not understand it.
-    pub fn permits(&self, command: &AdminCommand) -> Result<(), Refusal> {
-        let needed = match command {
-            AdminCommand::Admit { record, .. } | AdminCommand::Join { record, .. } if !record.role.is_all() => {
-                Feature::Roles
-            }
-            AdminCommand::Invite { ca: Some(_), .. } | AdminCommand::InviteGateways { ca: Some(_), .. } => {
-                Feature::Identity
-            }
-            AdminCommand::InviteGateways { .. } => Feature::Roles,
-            AdminCommand::Certify { .. } => Feature::Identity,
-            AdminCommand::Invite { .. } | AdminCommand::Join { .. } | AdminCommand::Admission { by_token: true } => {
-                Feature::Tokens
-            }
-            AdminCommand::ClaimMove { .. }
-            | AdminCommand::Resize { .. }
-            | AdminCommand::Sites { .. }
-            | AdminCommand::CreateNamespace { layout: crate::Layout::Colocated, shards: Some(2..), .. } => {
-                Feature::Resilience
-            }
-            AdminCommand::CreateNamespace { settings, .. } | AdminCommand::SetNamespace { settings, .. }
-                if settings.sites.is_some() || settings.allows_conditions.is_some() =>
-            {
-                Feature::Resilience
-            }
-            AdminCommand::Privacy { change } if change.is_extended() => Feature::Resilience,
-            AdminCommand::Split { .. } => Feature::Splits,
-            AdminCommand::CreateKeyspace { .. } | AdminCommand::LimitKeyspace { .. } => Feature::Keyspaces,
-            AdminCommand::Lose { emptied, .. } if !emptied.is_empty() => Feature::Keyspaces,
-            AdminCommand::Backup { change: crate::BackupChange::History(_) } => Feature::Lineage,
-            AdminCommand::Backup { change: crate::BackupChange::EndGrace } => Feature::Resilience,
-            AdminCommand::Backup { change: crate::BackupChange::Start(spec) }
-                if !spec.archive_settings().is_default() =>
-            {
-                Feature::Resilience
-            }
-            AdminCommand::Backup { change: crate::BackupChange::Start(spec) }
-                if spec.subject_keys.is_some() || spec.region.is_some() =>
-            {
-                Feature::Privacy
-            }
-            AdminCommand::Backup { .. } => Feature::Backups,
-            AdminCommand::Merge { .. } => Feature::Merges,
-            AdminCommand::PauseBackups => Feature::Resilience,
-            AdminCommand::Audit { .. } => Feature::Audit,
-            AdminCommand::Alerts { .. } => Feature::Observability,
-            AdminCommand::Quotas { .. } => Feature::Tenants,
-            AdminCommand::Restore { change: crate::RestoreChange::Drill(_) | crate::RestoreChange::Standby(_) } => {
-                Feature::Resilience
-            }
-            AdminCommand::Restore { .. } => Feature::Backups,
-            AdminCommand::Privacy { .. } => Feature::Privacy,
-            AdminCommand::ConstrainRegions { .. } => Feature::Residency,
-            AdminCommand::CreateNamespace { settings, .. } | AdminCommand::SetNamespace { settings, .. }
-                if settings.consistency.is_some() =>
-            {
-                Feature::ReadConsistency
-            }
-            AdminCommand::CreateNamespace { .. }
-            | AdminCommand::SetNamespace { .. }
-            | AdminCommand::DeleteNamespace { .. } => Feature::Namespaces,
-            _ => return Ok(()),
-        };
-        if self.cluster_version.allows(needed) { Ok(()) } else { Err(Refusal::NotYet(needed)) }
-    }
-
-    /// The cluster version that a joining node must support.
-    #[must_use]
-    pub fn required(&self) -> ClusterVersion {
-        self.rise.as_ref().map_or(self.cluster_version, |rise| rise.to.max(self.cluster_version))
-    }
-
-    /// The pending cluster version, if the node has not acknowledged it and supports it. `cluster_version_max` is the highest that it supports.
-    #[must_use]
-    pub fn unacknowledged_version(&self, node: u64, cluster_version_max: ClusterVersion) -> Option<ClusterVersion> {
-        let rise = self.rise.as_ref().filter(|_| self.nodes.contains_key(&node))?;
-        (!rise.promised.contains(&node) && rise.to <= cluster_version_max).then_some(rise.to)
-    }
-
-    /// Begins a raise to `to`, or cancels a pending raise if `to` is already reached.
-    pub(crate) fn raise(&mut self, to: ClusterVersion) -> Result<(), Refusal> {
+impl Rise {
+    /// Begins a raise to `to`, or cancels the pending one if `to` is already reached.
+    pub(crate) fn begin(
+        pending: &mut Option<Rise>,
+        current: ClusterVersion,
+        to: ClusterVersion,
+    ) -> Result<(), Refusal> {
         if to > ClusterVersion::LATEST {
             return Err(Refusal::UnknownVersion(to));
         }
-        if self.rise.as_ref().is_none_or(|rise| rise.to != to) {
-            self.rise = (to > self.cluster_version).then(|| Rise { to, promised: BTreeSet::new() });
+        if pending.as_ref().is_none_or(|rise| rise.to != to) {
+            *pending = (to > current).then(|| Rise { to, promised: BTreeSet::new() });
         }
         Ok(())
     }
 
     /// Records a node's acknowledgement of a cluster version.
-    pub(crate) fn acknowledge_version(&mut self, node: u64, version: ClusterVersion) {
-        if let Some(rise) = self.rise.as_mut().filter(|rise| rise.to <= version) {
-            rise.promised.insert(node);
+    pub(crate) fn acknowledge(&mut self, node: u64, version: ClusterVersion) {
+        if self.to <= version {
+            self.promised.insert(node);
         }
     }
 
     /// Completes the pending raise once all nodes have acknowledged it.
-    pub(crate) fn settle_cluster_version(&mut self) {
-        let Some(rise) = &mut self.rise else { return };
+    pub(crate) fn settle(pending: &mut Option<Rise>, current: &mut ClusterVersion, nodes: &Nodes) {
+        let Some(rise) = pending else { return };
         // A node that reuses the number of a removed node has acknowledged nothing.
-        rise.promised.retain(|id| self.nodes.contains_key(id));
-        if rise.promised.len() == self.nodes.len() {
-            self.cluster_version = rise.to;
-            self.rise = None;
+        rise.promised.retain(|id| nodes.contains_key(id));
+        if rise.promised.len() == nodes.len() {
+            *current = rise.to;
+            *pending = None;
         }
     }
 }
@@ -282,6 +273,7 @@ impl ClusterMap {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::ClusterMap;
     use crate::testing::{after, map, node};
 
     #[test]
@@ -292,6 +284,13 @@ mod tests {
             assert_eq!(below.gains(level).collect::<Vec<_>>(), [*what]);
         }
         assert_eq!(ClusterVersion::LATEST.gains(ClusterVersion(u32::MAX)).count(), 0);
+    }
+
+    #[test]
+    fn a_gate_has_the_number_and_description_of_its_version() {
+        let gates = [Feature::TableFiles, Feature::Transactions, Feature::Sites, Feature::ReplacementTokens];
+        assert_eq!(gates.map(|gate| gate as u32), [20, 25, 25, 26]);
+        assert!(Feature::Sites.enables().starts_with("transactions can span shards, namespaces can have sites"));
     }
 
     /// A cluster that predates cluster versions.

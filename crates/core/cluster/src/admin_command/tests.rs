@@ -1,4 +1,5 @@
 use super::*;
+use crate::ClusterMap;
 use crate::testing::{map, node};
 
 #[test]

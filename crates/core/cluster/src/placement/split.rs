@@ -6,6 +6,7 @@
 use super::{Planner, Rules, Step};
 use crate::admin_command::AdminCommand;
 use crate::map::{ClusterMap, ShardRecord};
+use crate::namespace::resize_step;
 use crate::version::Feature;
 use crate::{SlotRange, map::SlotRangeForm};
 use serde::{Deserialize, Serialize};
@@ -61,7 +62,7 @@ impl Load {
 /// The next step of each namespace whose number of shards an operator has changed.
 pub(super) fn resize(map: &ClusterMap) -> impl Iterator<Item = Step> {
     map.namespaces.iter().filter_map(|(id, namespace)| {
-        let (order, wanted) = (map.resize_step(*id)?, namespace.initial_shards);
+        let (order, wanted) = (resize_step(&map.namespaces, &map.shards, *id)?, namespace.initial_shards);
         Some(Step { order, reason: format!("namespace {} changes its number of shards to {wanted}", namespace.name) })
     })
 }

@@ -54,7 +54,7 @@ impl Rewind {
         let handle = cx.handle();
         handle.time.needs_rewind(cx.wall, cx.state.applied.stamp_ms)
             && cx.now >= self.not_before
-            && handle.map().is_none_or(|map| map.cluster_version.allows(Feature::Resilience))
+            && handle.map().is_none_or(|map| map.cluster_version.allows(Feature::ClockRewinds))
             // Slots that arrive bring the time of their former shard.
             && !(handle.awaits_slots() || handle.extent().absorbs.is_some())
             && !(handle.is_restoring() || cx.state.is_retired())

@@ -9,7 +9,7 @@ use super::held::{HeldSessions, declare, may_write};
 use super::message::{Lock, Watch, Watcher};
 use crate::replica::{AppliedState, Context, Proposer};
 use cluster::{Request, Work};
-use command::SessionId;
+use command::{SessionId, Trait};
 use state::Watches;
 use state::cross_shard::{Key, LockSet, Needs, spans_namespace};
 
@@ -39,7 +39,7 @@ impl Forming {
 fn can_batch(work: &Work) -> bool {
     match work {
         Work::Single(command) | Work::Blocking { command, .. } => {
-            command.spec.has_keys() || (spans_namespace(command) && !matches!(command.spec.name, "scan" | "config|set"))
+            command.spec.has_keys() || (spans_namespace(command) && !command.spec.has(Trait::SlotCursor) && !command.spec.has(Trait::Configures))
         }
         work => matches!(work, Work::Transaction { watched: false, .. }),
     }

@@ -43,7 +43,10 @@ async fn current_map(node: &Node) -> Result<Arc<ClusterMap>, Error> {
 
 /// Fails unless the cluster version has previews, and erasures and holds in single namespaces.
 fn check_scopes(map: &ClusterMap) -> Result<(), Error> {
-    map.cluster_version.allows(Feature::Resilience).then_some(()).ok_or((&Refusal::NotYet(Feature::Resilience)).into())
+    map.cluster_version
+        .allows(Feature::PrivacyScopes)
+        .then_some(())
+        .ok_or((&Refusal::NotYet(Feature::PrivacyScopes)).into())
 }
 
 /// The namespace to which a request about a subject is limited. It exists, and the request's audit record names it.
@@ -63,7 +66,7 @@ fn choose_namespace(
 
 /// The shards of one namespace, or with `None` of all.
 fn targets_in(map: &ClusterMap, namespace: Option<&str>) -> Vec<Target> {
-    let mut targets = map.privacy_targets();
+    let mut targets = map.privacy.targets(&map.namespaces, &map.shards);
     targets.retain(|target| namespace.is_none_or(|name| name == target.namespace));
     // A joining site has nothing of its own.
     targets.retain(|target| site_state(map, target) != Some(cluster::SiteState::Joining));
