@@ -5,10 +5,7 @@ The lease is long here. A leader that has just been cut off holds it, as does on
 
 import base64
 import json
-import os
-import signal
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
 from urllib.error import HTTPError
 from urllib.request import Request, urlopen
 
@@ -50,18 +47,9 @@ def system():
         assert nodes.dead() == {}
 
 
-@contextmanager
 def cut_off(system, index):
     """Stops all other nodes. Their connections stay open."""
-    others = [process for other, process in system.processes.items() if other != index]
-    try:
-        for process in others:
-            process.send_signal(signal.SIGSTOP)
-            os.waitpid(process.pid, os.WUNTRACED)
-        yield
-    finally:
-        for process in others:
-            process.send_signal(signal.SIGCONT)
+    return system.frozen(*(other for other in system.processes if other != index))
 
 
 def replies(node):
@@ -124,7 +112,8 @@ def test_a_leader_that_is_cut_off_serves_no_range_and_renews_no_lease(system):
 
 def test_etcd_leases_expire(system):
     node = system.nodes[0]
-    etcd(node, "kv/put", key=KEY, value=KEY, lease=etcd(node, "lease/grant", TTL=1)["ID"])
+    # The lease must outlast the put on a busy machine.
+    assert etcd(node, "kv/put", key=KEY, value=KEY, lease=etcd(node, "lease/grant", TTL=5)["ID"])
     proc.wait_for("the key to expire", lambda: "kvs" not in etcd(node, "kv/range", key=KEY))
 
 

@@ -1,9 +1,8 @@
 """Nodes that start from empty, old and replaced data directories. The operator follows each message, and no write is lost."""
 
+import itertools
 import json
-import os
 import shutil
-import signal
 import subprocess
 
 import pytest
@@ -20,6 +19,7 @@ SETTINGS = {"namespaces.cluster.shards": 1}
 @pytest.fixture
 def system():
     with Nodes(dict(SETTINGS)).start() as started:
+        wait_witnessed(started)
         yield started
 
 
@@ -36,18 +36,30 @@ def mount(system, index, directory):
 
 def snapshots(system, *indices):
     """Copies the directories of running nodes, at one instant."""
-    for index in indices:
-        system.processes[index].send_signal(signal.SIGSTOP)
-    for index in indices:
-        os.waitid(os.P_PID, system.processes[index].pid, os.WSTOPPED)
-    copies = [shutil.copytree(system.data_of(index), system.folder(index) / "snapshot") for index in indices]
-    for index in indices:
-        system.processes[index].send_signal(signal.SIGCONT)
-    return copies
+    with system.frozen(*indices):
+        return [shutil.copytree(system.data_of(index), system.folder(index) / "snapshot") for index in indices]
 
 
 def ledger(directory):
     return json.loads((directory / "lineage.json").read_text())
+
+
+def last_seen(system, witness, index):
+    """The latest record of a node that a witness has saved; `None` before the first. A save follows its cause by up to a second."""
+    records = ledger(system.data_of(witness))["seen"].get(str(index + 1))
+    return records[-1] if records else None
+
+
+def wait_witnessed(system):
+    """Waits until every node has saved a record of each peer."""
+    pairs = list(itertools.permutations(range(system.count), 2))
+    proc.wait_for("the first records", lambda: all(last_seen(system, *pair) for pair in pairs))
+
+
+def wait_seen_replaced(system, witness, index, volume):
+    """Waits until a witness has saved the record of a directory that runs in the place of `volume`."""
+    replaced = ledger(volume)["own"]["directory"]
+    proc.wait_for("the replacement's record", lambda: last_seen(system, witness, index)["directory"] != replaced)
 
 
 def wait_seen_past(system, witness, index, copy):
@@ -56,7 +68,7 @@ def wait_seen_past(system, witness, index, copy):
 
     def has_seen():
         ask(system.nodes[witness].redis, "INCR", "traffic")
-        return ledger(system.data_of(witness))["seen"][str(index + 1)][-1]["voted_strong"] > position
+        return last_seen(system, witness, index)["voted_strong"] > position
 
     proc.wait_for("a later vote", has_seen)
 
@@ -98,11 +110,8 @@ def test_directories_that_never_voted_replace_nothing(system):
     system.stop()
     volumes = {index: shelve(system, index, "volume") for index in (1, 2)}
     start(system, 0, 1, 2)
-
-    def has_seen_both():
-        return all(len(ledger(system.data_of(0))["seen"][node]) == 2 for node in ("2", "3"))
-
-    proc.wait_for("node 1 to see the empty directories", has_seen_both)
+    for index, volume in volumes.items():
+        wait_seen_replaced(system, 0, index, volume)
     for index in volumes:
         system.stop_node(index)
     for index, volume in volumes.items():
@@ -144,8 +153,8 @@ def test_a_snapshot_is_refused_after_all_nodes_have_restarted_and_is_kept_until_
 
 def place_alone(system):
     """Creates a namespace with one replica and one key. Returns the index of its node, and that of another."""
-    succeeds(system.nodes[0], "namespace", "create", "lone", "--layout", "single", "--replicas", 1)
     succeeds(system.nodes[0], "cluster", "pause")
+    succeeds(system.nodes[0], "namespace", "create", "lone", "--layout", "single", "--replicas", 1)
     (shard,) = system.shards("lone")
     (holder,) = shard["replicas"]
     lone(system, 0, "SET", "v", "first")
@@ -165,11 +174,9 @@ def test_a_replaced_directory_returns_with_the_replicas_that_only_it_has(system)
     system.start_node(index)
 
     def is_rebuilt():
-        return 1 in ledger(system.data_of(other))["seen"][str(index + 1)][-1]["replicas"].get("only", [])
+        return 1 in last_seen(system, other, index)["replicas"]["only"]
 
-    proc.wait_for(
-        "the empty directory to be seen", lambda: len(ledger(system.data_of(other))["seen"][str(index + 1)]) == 2
-    )
+    wait_seen_replaced(system, other, index, volume)
     proc.wait_for("the empty directory to be rebuilt", is_rebuilt)
     ask(system.nodes[other].redis, "SET", "v", "later")
     system.stop_node(index)
@@ -206,6 +213,12 @@ def test_old_copies_that_formed_a_majority_stop_when_the_current_node_arrives(sy
     start(system, 0, 1)
     wait_serves(system, 0)
     ask(system.nodes[0].redis, "SET", "v", "forked")
+
+    def has_saved_a_vote(index):
+        own = ledger(system.data_of(index))["own"]
+        return own["voted_strong"] > own["lineage"]["ended"][-1]["position"]
+
+    proc.wait_for("the copies to save their votes", lambda: all(map(has_saved_a_vote, copies)))
     marks = {index: system.mark(index) for index in copies}
     system.start_node(2)
     for index, mark in marks.items():

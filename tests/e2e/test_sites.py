@@ -1,7 +1,6 @@
 """Available namespaces: the rules of merging, accidents, and the other features."""
 
 import shutil
-import signal
 import time
 from contextlib import suppress
 
@@ -154,9 +153,8 @@ def test_sharded_sites_split_while_they_count(regions):
 
 def snapshot(system, index, to):
     """Copies the disk of a running node."""
-    system.processes[index].send_signal(signal.SIGSTOP)
-    shutil.copytree(system.data_of(index), to)
-    system.processes[index].send_signal(signal.SIGCONT)
+    with system.frozen(index):
+        shutil.copytree(system.data_of(index), to)
 
 
 def start_from(system, index, copy):

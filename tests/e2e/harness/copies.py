@@ -1,7 +1,6 @@
 """A copy of a cluster, as a machine snapshot makes it, that reaches the original's backups."""
 
 import shutil
-import signal
 
 from . import proc
 from .alerting import firing
@@ -25,12 +24,9 @@ def wait(what, condition):
 
 def snapshot(original, copy):
     """Copies the data directories at one instant. The copy listens on other ports."""
-    for process in original.processes.values():
-        process.send_signal(signal.SIGSTOP)
-    for index in range(original.count):
-        shutil.copytree(original.data_of(index), copy.data_of(index))
-    for process in original.processes.values():
-        process.send_signal(signal.SIGCONT)
+    with original.frozen(*original.processes):
+        for index in range(original.count):
+            shutil.copytree(original.data_of(index), copy.data_of(index))
 
 
 def write(system, prefix, count=5):

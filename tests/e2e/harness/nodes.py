@@ -3,6 +3,7 @@
 import os
 import signal
 import subprocess
+from contextlib import contextmanager
 
 from . import proc
 from .cluster import READY_SECONDS, STOP_SECONDS, DevCluster
@@ -131,6 +132,20 @@ class Nodes(DevCluster):
             self.processes[index].kill()
         for index in indices:
             self.processes.pop(index).wait()
+
+    @contextmanager
+    def frozen(self, *indices):
+        """SIGSTOP of some nodes, and SIGCONT at the end. The body begins when all their threads have stopped."""
+        processes = [self.processes[index] for index in indices]
+        try:
+            for process in processes:
+                process.send_signal(signal.SIGSTOP)
+            for process in processes:
+                os.waitid(os.P_PID, process.pid, os.WSTOPPED)
+            yield
+        finally:
+            for process in processes:
+                process.send_signal(signal.SIGCONT)
 
     def kill_everything(self):
         """kill -9 of all nodes; the data stays."""
