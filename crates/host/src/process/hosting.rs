@@ -178,9 +178,15 @@ impl Node {
         self.send_to_leader(ShardId::SYSTEM, command.clone().into(), wakes);
     }
 
-    /// Sends a control message to the leader of a shard, and drops the answer.
+    /// Sends a control message to the leader of a shard, and drops the answer. An admin command is skipped while an equal
+    /// one is in flight.
     pub(crate) fn send_to_leader(&self, shard: ShardId, control: Control, wakes: &mut Wakes) {
-        let task = Task::new(self.gateway.control(shard, control), clock::now(), Waiter::only(Arc::default(), shard));
+        let mailbox = match &control {
+            Control::Admin(command) => self.routing.commands_in_flight.lock().begin(command),
+            _ => Some(Arc::default()),
+        };
+        let Some(mailbox) = mailbox else { return };
+        let task = Task::new(self.gateway.control(shard, control), clock::now(), Waiter::only(mailbox, shard));
         self.submit_elsewhere(&mut vec![task], wakes);
     }
 

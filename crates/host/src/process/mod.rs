@@ -2,6 +2,7 @@
 
 mod audit;
 mod calls;
+mod commands_in_flight;
 mod health;
 mod hosting;
 mod inbox;

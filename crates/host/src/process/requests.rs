@@ -1,6 +1,7 @@
 //! The path of a request through the node: to a worker or the dispatcher, and its answer back to a connection or a
 //! peer.
 
+use super::commands_in_flight::CommandsInFlight;
 use super::first_request;
 use super::reads::LongReads;
 use super::return_paths::ReturnPaths;
@@ -34,6 +35,7 @@ pub(super) struct Forwards {
 pub struct Routing {
     pub(super) dispatcher: Mutex<Dispatcher<Waiter>>,
     pub(super) return_paths: ReturnPaths,
+    pub(super) commands_in_flight: Mutex<CommandsInFlight>,
     /// The forwarded requests in flight here, by peer and client ID.
     pub(super) forwarded: Mutex<BTreeMap<(NodeId, u64), Forwards>>,
     /// The peers that have tracking clients, and need to know which keys change.
@@ -47,6 +49,7 @@ impl Routing {
         Routing {
             dispatcher: Mutex::new(Dispatcher::new(shared.clone(), config.timeouts.leader_wait, first_request())),
             return_paths: ReturnPaths::default(),
+            commands_in_flight: Mutex::default(),
             forwarded: Mutex::default(),
             tracking_peers: Mutex::default(),
             long_reads: LongReads::new(config.limits.memory.total_bytes),
