@@ -201,6 +201,31 @@ def test_the_only_replica_goes_back_to_a_snapshot_only_on_request(system):
     assert lone(system, other, "GET", "v") == b"first"
 
 
+def test_a_node_does_not_wait_to_hand_over_a_shard_that_only_it_has(system):
+    """Neither when it is told to stop, nor when it finds its directory outdated. Waiting would outlast the test's timeouts."""
+    index, other = place_alone(system)
+    (copy,) = snapshots(system, index)
+    wait_seen_past(system, other, index, copy)
+    system.stop()
+    mount(system, index, copy)
+    system.settings["timeouts.drain"] = "10m"
+
+    def leads():
+        shards = (system.status(index) or {}).get("shards", [])
+        return any(shard["namespace"] == "lone" and shard["leader"] for shard in shards)
+
+    def start_alone():
+        system.start_node(index)
+        proc.wait_for("the shard's election", leads)
+
+    start_alone()
+    assert system.stop_node(index) == 0
+    start_alone()
+    mark = system.mark(index)
+    system.start_node(other)
+    assert "draining, to check this one" in ended(system, index, mark)
+
+
 def test_old_copies_that_formed_a_majority_stop_when_the_current_node_arrives(system):
     copies = dict(enumerate(snapshots(system, 0, 1)))
     for index, copy in copies.items():

@@ -179,17 +179,21 @@ class Counts:
             thread.join()
 
     def _count(self, client, key):
+        errors = []
         while not self.stopping.wait(COUNT_PAUSE):
+            began = time.monotonic()
             try:
                 count = client.call("INCR", key)
             except (NotSent, Lost) as error:
                 (self.failures if "timed out" in str(error) else self.retries).append(type(error).__name__)
+                errors.append(f"{error!r} after {time.monotonic() - began:.1f} s")
             except ReplyError as error:
                 (self.retries if error.code in SAFE else self.failures).append(error.code)
+                errors.append(error.text)
             else:
                 if count != self.counted[key] + 1:
-                    self.failures.append(f"{key}: {count} after {self.counted[key]}")
-                self.counted[key] = count
+                    self.failures.append(f"{key}: {count} after {self.counted[key]}, sent again after {errors[:5]}")
+                self.counted[key], errors = count, []
 
     def check(self, report):
         """What they saw, once they have stopped."""

@@ -201,9 +201,10 @@ impl Server {
     /// flush.
     ///
     /// Clients are served normally while leaderships move. Then each connection gets the replies to its earlier
-    /// requests and refusals of later ones before it is closed, so a request without a reply was not executed.
+    /// requests and refusals of later ones before it is closed, so a request without a reply was not executed. The
+    /// transfers get only the first half of the time, so that those replies have the second.
     pub fn stop(self) {
-        let deadline = Instant::now() + self.node.config.timeouts.drain;
+        let (begun, limit) = (Instant::now(), self.node.config.timeouts.drain);
         // While the system shard still has a leader: all nodes may be stopping.
         self.node.audit(host::system_event("stop"));
         self.runtime.block_on(self.node.flush_audit());
@@ -212,11 +213,11 @@ impl Server {
         self.stop_clients.send_replace(true);
         if self.node.shared.table().map.stateful_nodes().any(|id| id != self.node.id.0) {
             self.node.broadcast_to_consensus(|| ConsensusInput::StepDown);
-            wait(deadline, || self.node.leading() == 0);
+            wait(begun + limit / 2, || !leads_replicated_shard(&self.node));
         }
         self.node.workers.iter().for_each(|w| w.state.send(StateInput::Drain));
         self.node.begin_refusing();
-        wait(deadline, || self.node.is_finished());
+        wait(begun + limit, || self.node.is_finished());
         self.node.gateway.clients.close_all();
         wait(Instant::now() + CLOSE_LIMIT, || self.node.gateway.clients.is_empty());
         self.runtime.block_on(self.node.flush_audit());
@@ -254,6 +255,14 @@ impl Server {
             tracing::warn!(%error, "the engine's background work had failed");
         }
     }
+}
+
+/// Whether the node leads a shard that another node could take over.
+fn leads_replicated_shard(node: &Node) -> bool {
+    let table = node.shared.table();
+    let led = table.shards.values().filter(|shard| shard.leader() == Some(node.id));
+    led.filter_map(|shard| table.map.shards.get(&shard.id.0))
+        .any(|record| record.replicas.iter().chain(&record.from).any(|replica| *replica != node.id.0))
 }
 
 /// Waits until `done` or the deadline.

@@ -71,6 +71,10 @@ async fn accept(node: Arc<Node>, exports: Arc<Exports>, stream: Stream, port: Po
     let handle = Box::new(MailboxHandle(mailbox.clone()));
     match node.gateway.clients.connect(from.to_string(), here, clock::now(), handle) {
         Ok(client) => {
+            if node.is_refusing() {
+                // A shutdown has told the other connections to drain before this one was registered.
+                node.gateway.clients.drain_all();
+            }
             client.set_namespace(port.namespace());
             let mut task =
                 Task::new(Connection::new(node, client, mailbox, port), Channel::Socket(stream), Some(exports));
