@@ -4,7 +4,7 @@ use crate::admin::{self, Failure};
 use crate::cli::{EXIT_FAILED, EXIT_NO_LEADER, StatusArgs, print};
 use crate::cluster::names;
 use crate::table::{add_column, align, or_dash, row};
-use api::{Client, Evidence, NodeStatus, Status};
+use api::{Client, Evidence, NodeStatus, ShardStatus, Status};
 use std::collections::BTreeSet;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -40,7 +40,7 @@ struct Leaderless {
     unavailable: usize,
     /// Another site serves their namespace.
     served_elsewhere: usize,
-    /// The answering node holds no replica of them.
+    /// See `may_have_leader`.
     unknown: usize,
 }
 
@@ -51,12 +51,19 @@ impl Leaderless {
             match status.site_outages.iter().find(|outage| outage.shards.contains(&shard.id)) {
                 Some(outage) if outage.served_elsewhere => counts.served_elsewhere += 1,
                 None if shard.leader().is_some() => {}
-                None if shard.hosted == Some(false) => counts.unknown += 1,
+                None if may_have_leader(status, shard) => counts.unknown += 1,
                 _ => counts.unavailable += 1,
             }
         }
         counts
     }
+}
+
+/// Whether a shard may have a leader of which the answering node has not heard: the node holds no replica, but reaches a majority
+/// of them.
+fn may_have_leader(status: &Status, shard: &ShardStatus) -> bool {
+    let is_reachable = |id: &&u64| status.nodes.iter().any(|node| node.id == **id && node.alive != Some(false));
+    shard.hosted == Some(false) && 2 * shard.replicas.iter().filter(is_reachable).count() > shard.replicas.len()
 }
 
 /// The status for people.
@@ -96,7 +103,7 @@ fn render(status: &Status) -> String {
     lines.push(String::new());
     let mut shards = vec![row([&"shard", &"namespace", &"leader", &"term", &"commit", &"applied", &"replicas"])];
     for s in &status.shards {
-        let none = if s.hosted == Some(false) { "unknown" } else { "none" };
+        let none = if may_have_leader(status, s) { "unknown" } else { "none" };
         let leader = s.leader().map_or(none.to_owned(), |id| format!("n{id}"));
         let replicas = names('n', &s.replicas);
         shards.push(row([&format!("s{}", s.id), &s.namespace, &leader, &s.term, &s.commit, &s.applied, &replicas]));

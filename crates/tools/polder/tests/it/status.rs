@@ -1,4 +1,4 @@
-//! `polder status`: a node that waits for its peers, and answers that contain control characters.
+//! `polder status`: a node that waits for its peers, shards on other nodes, and answers that contain control characters.
 
 use crate::nodes::free_port;
 use serde_json::json;
@@ -130,6 +130,22 @@ fn a_waiting_node_names_each_address_and_why_it_failed() {
     assert!(code == Some(1) && text.contains("is waiting for its peers"), "{code:?} {text}");
     let json: serde_json::Value = serde_json::from_str(&status(&["--json"]).1).unwrap();
     assert_eq!((&json["waiting"], &json["ready"]), (&json!(true), &json!(false)));
+}
+
+#[test]
+fn a_shard_on_other_nodes_is_unavailable_without_its_majority() {
+    let status = |replicas: &[u64]| {
+        let nodes = [1, 2, 3, 4, 5].map(|id| json!({"id": id, "alive": id < 4}));
+        let body = json!({"node": 1, "nodes": nodes, "shards": [{"id": 1, "hosted": false, "replicas": replicas}]});
+        polder(&["status", "--http", &serve(200, body.to_string())])
+    };
+    let (code, text) = status(&[2, 3, 4]);
+    assert!(code == Some(0) && text.contains("1 with an unknown leader"), "{code:?} {text}");
+    // Node 6 has been removed.
+    for replicas in [&[3, 4, 5][..], &[3, 4], &[4], &[3, 4, 6]] {
+        let (code, text) = status(replicas);
+        assert!(code == Some(3) && text.contains("1 WITHOUT A LEADER"), "{replicas:?}: {code:?} {text}");
+    }
 }
 
 /// A cluster map may hold such names from a release that did not validate them.
