@@ -19,7 +19,7 @@ pub use cluster::{
     AdminCommand, BackupKey, BackupSpec, ClusterMap, ClusterVersion, Consistency, Role, SLOT_COUNT,
     placement::MERGE_BYTES_MAX, recovery, scaling, upgrade,
 };
-pub use cluster::{Feature, NamespaceSettings, PausedSchedule};
+pub use cluster::{Feature, NamespaceSettings, PausedSchedule, Sites};
 pub use config;
 pub use host::QUICK_BUILD_NOTICE;
 pub use host::admission::exemptions;

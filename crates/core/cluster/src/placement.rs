@@ -162,7 +162,7 @@ pub fn foresee<'a>(map: &ClusterMap, seen: impl Into<Seen<'a>>, rules: &Rules) -
     plan(&then, seen, rules)
 }
 
-/// The namespaces with too few usable nodes in their regions, by name, as (usable, needed).
+/// The namespaces with too few usable nodes in their regions, by name, as (usable, needed). A site is named `NAMESPACE@SITE`.
 #[must_use]
 pub fn regional_shortages<'a>(map: &ClusterMap, seen: impl Into<Seen<'a>>) -> BTreeMap<String, (usize, usize)> {
     let usable = usable(map, seen.into());
@@ -171,7 +171,8 @@ pub fn regional_shortages<'a>(map: &ClusterMap, seen: impl Into<Seen<'a>>) -> BT
     kept.filter_map(|(id, namespace)| {
         let able = usable.iter().filter(|node| map.may_hold(**node, *id)).count();
         let wanted = usize::from(namespace.replication_factor);
-        (able < wanted).then(|| (namespace.name.clone(), (able, wanted)))
+        let site = map.site(*id).map(|site| format!("@{}", site.name)).unwrap_or_default();
+        (able < wanted).then(|| (format!("{}{site}", namespace.name), (able, wanted)))
     })
     .collect()
 }

@@ -28,7 +28,7 @@ pub struct Plan {
     pub splitting: BTreeMap<u32, u16>,
     /// Merging shards, with the shard that takes their slots.
     pub merging: BTreeMap<u32, u32>,
-    /// As `shortage`, within the regions of each namespace.
+    /// As `shortage`, within the regions of each namespace, and within each site as `NAMESPACE@SITE`.
     pub regional_shortages: BTreeMap<String, (usize, usize)>,
     /// The numbers of usable and of needed nodes, if there are too few.
     pub shortage: Option<(usize, usize)>,

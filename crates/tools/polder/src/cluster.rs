@@ -134,9 +134,13 @@ fn render(plan: &Plan) -> String {
     for (shard, into) in &plan.merging {
         lines.push(format!("s{shard} is being merged into s{into}."));
     }
-    for (namespace, (able, wanted)) in &plan.regional_shortages {
+    for (name, (able, wanted)) in &plan.regional_shortages {
+        let place = match name.split_once('@') {
+            Some((namespace, site)) => format!("site {site} of namespace {namespace}"),
+            None => format!("the regions of namespace {name}"),
+        };
         let (able, missing) = (counted(*able, "node"), wanted.saturating_sub(*able));
-        lines.push(format!("{able} in the regions of namespace {namespace} can hold replicas, and it needs {wanted}: start or add {missing} more there."));
+        lines.push(format!("{able} in {place} can hold replicas, and it needs {wanted}: start or add {missing} more there."));
     }
     if let Some((able, wanted)) = plan.shortage {
         let (able, missing) = (counted(able, "node"), wanted.saturating_sub(able));
@@ -201,6 +205,11 @@ next: shard 8: node 4 is being drained; node 1 takes its replica
         assert_eq!(
             plan(r#"{"shortage": [1, 3]}"#),
             "1 node can hold replicas, and shards need 3: start or add 2 more.\n"
+        );
+        assert_eq!(
+            plan(r#"{"regional_shortages": {"carts@us": [0, 1], "orders": [1, 3]}}"#),
+            "0 nodes in site us of namespace carts can hold replicas, and it needs 1: start or add 1 more there.\n\
+             1 node in the regions of namespace orders can hold replicas, and it needs 3: start or add 2 more there.\n"
         );
         assert_eq!(plan(r#"{"later": [{"reason": "why"}]}"#), "later: why\n");
         assert_eq!(plan(r#"{"warnings": ["too few"]}"#), "WARNING: too few\n");

@@ -9,6 +9,7 @@ use crate::ports::Ports;
 use crate::shell::{program, quote};
 use crate::table::{align, counted, row};
 use serde_json::json;
+use server::Sites;
 use server::cloning::{CloneError, PlannedClone, owner_of_copy};
 use server::config::{CLONE_FILE, CloneSettings, Config, ConfigErrors, check_name};
 use stdx::escape;
@@ -88,9 +89,12 @@ fn describe(clone: &PlannedClone, config: &Config, name: &str) -> Output {
     if !original.restores.is_empty() {
         lines.push("Warning: what a standby, a drill or a running restore had loaded is left out.".into());
     }
-    lines.extend(plan.dropped_sites.iter().map(|(namespace, site)| {
-        format!("Warning: site {site} of namespace {namespace} is left out, with the writes that only it has.")
-    }));
+    for (id, namespace) in &original.namespaces {
+        let kept = plan.map.namespaces.get(id).and_then(|record| record.sites.as_ref());
+        if let Some((sites, kept)) = namespace.sites.as_ref().zip(kept) {
+            lines.extend(site_warnings(&namespace.name, sites, kept));
+        }
+    }
     if !clone.without_majority.is_empty() {
         lines.push(format!(
             "Warning: of {}, no majority of replicas was copied. The last writes may be missing, and a transaction across shards may be partial; --with adds copies.",
@@ -124,4 +128,41 @@ fn describe(clone: &PlannedClone, config: &Config, name: &str) -> Output {
         "dropped_stores": stores,
     });
     Output { text: lines.join("\n") + "\n", json }
+}
+
+/// One warning for each site of a namespace that the clone lacks. A detached site is named by its ID, because its successor has its name.
+fn site_warnings(namespace: &str, original: &Sites, clone: &Sites) -> Vec<String> {
+    let kept = clone.names().join(", ");
+    let dropped = original.members.iter().filter(|(id, _)| !clone.members.contains_key(id));
+    let warnings = dropped.map(|(id, site)| {
+        let (name, kept) = (escape(&site.name), escape(&kept));
+        if original.attached().any(|(attached, _)| attached == *id) {
+            format!("Warning: site {name} of namespace {namespace} is left out, with the writes that site {kept} lacks.")
+        } else {
+            format!("Warning: the detached site {namespace}@{id}, which was {name}, is left out with its data.")
+        }
+    });
+    warnings.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_detached_site_is_told_from_its_successor() {
+        let sites = |members| {
+            serde_json::from_value::<Sites>(json!({"version": 30, "allows_conditions": false, "members": members})).unwrap()
+        };
+        let site = |name: &str, state: &str| json!({"name": name, "state": state});
+        let original =
+            sites(json!({"19": site("eu", "serving"), "20": site("us", "detached"), "22": site("us", "serving")}));
+        assert_eq!(
+            site_warnings("carts", &original, &sites(json!({"22": site("us", "serving")}))),
+            [
+                "Warning: site eu of namespace carts is left out, with the writes that site us lacks.",
+                "Warning: the detached site carts@20, which was us, is left out with its data.",
+            ]
+        );
+    }
 }
