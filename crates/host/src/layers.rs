@@ -74,10 +74,10 @@ impl Layers {
         table.map.cluster_version.allows(REQUIRED).then(|| LayerNamespace { node: self.node.clone(), executor, caller })
     }
 
-    /// Runs a job whenever this node leads a namespace. See [`Node::while_leader`].
+    /// Runs a job whenever this node leads a namespace. See [`crate::Membership::while_leader`].
     pub async fn while_leader<F: Future<Output = ()>>(&self, name: &str, job: impl Fn(LayerNamespace) -> F) {
         let run = || OptionFuture::from(self.find(name).map(&job)).map(drop);
-        self.node.while_leader(|map| Some(map.served_keyspace(name)?.0), run).await;
+        self.node.membership.while_leader(|map| Some(map.served_keyspace(name)?.0), run).await;
     }
 
     /// The namespace of this name. It is created if it does not exist, so the name must come from the configuration or the code.
@@ -110,7 +110,7 @@ impl Layers {
             Some(_) => {}
             None => match namespaces::create(&self.node, request(name)).await {
                 Ok(_) => {
-                    self.node.audit(crate::process::system_event("create-namespace").in_namespace(name));
+                    self.node.audit.record(crate::process::system_event("create-namespace").in_namespace(name));
                     tracing::info!(
                         event = "namespace-created",
                         namespace = name,

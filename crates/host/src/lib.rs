@@ -12,8 +12,10 @@
 //! | send a request to a shard | [`Node::call`], [`Node::ask_leader`] |
 //! | keep state in a coordination namespace | [`layers`] |
 //! | start a task or a thread | [`tasks`] |
-//! | run a job on one node of the cluster | [`Node::while_leader`] |
-//! | ask or tell other nodes | [`Call`], [`Notice`] |
+//! | run a job on one node of the cluster | [`Membership::while_leader`] |
+//! | ask or tell other nodes | [`Call`], [`Notice`], [`Calls`] |
+//! | record an admin's or a client's action | [`AuditLog`] |
+//! | learn of a shutdown, or stop the node | [`Lifecycle`] |
 //! | add a route, a metric or a doctor check | [`admin::Routes`] |
 //!
 //! Invariants: it names no port and no feature; they register with it. A worker's threads never wait for the network, and no async task
@@ -49,9 +51,9 @@ pub mod worker;
 
 pub(crate) use process::STALL_LIMIT;
 pub use process::{
-    AdminOutcome, Call, DiskUse, End, Evidence, Gathered, HEADROOM_MIN_BYTES, Json, LogSampler, Memory, Node,
-    NodeState, Notice, PendingEvent, ReplicationLag, Step, WorkerInbox, admin_outcome, cache_bytes, first_request,
-    large_write_bytes, system_event, users_in,
+    AdminOutcome, AuditLog, Call, Calls, DiskUse, End, Evidence, Gathered, HEADROOM_MIN_BYTES, Json, Lifecycle,
+    LogSampler, Membership, Memory, Node, NodeState, Notice, PendingEvent, ReplicationLag, Step, WorkerInbox,
+    admin_outcome, cache_bytes, first_request, large_write_bytes, system_event, users_in,
 };
 
 /// Polder's version.

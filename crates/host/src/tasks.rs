@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | [`spawn`], [`spawn_thread`] | one connection, request or step | ends it, and raises an alert |
 //! | [`spawn_job`] | background work that can start afresh | restarts it after a pause, and raises an alert |
-//! | `Node::spawn_essential` | a task that the node cannot serve without | stops the node |
+//! | `Lifecycle::spawn_essential` | a task that the node cannot serve without | stops the node |
 //! | `platform::spawn_essential` | the workers' and the engine's threads | ends the process |
 //! | [`blocking`] | a task's wait for the disk or a library | continues in that task |
 //!

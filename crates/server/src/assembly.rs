@@ -116,7 +116,7 @@ pub(super) fn start(mut config: Config, signals: &Signals) -> Result<Server, Sta
     let (inboxes, queues): (Vec<_>, Vec<_>) = (0..config.workers).map(|_| queues(config.limits.worker_queue)).unzip();
     let node =
         new_node(config, table, inboxes, &store, directory_status(&data), listeners.peer.transport(), node_keys)?;
-    rebuilt.into_iter().for_each(|(shard, why)| node.quarantine(shard, why));
+    rebuilt.into_iter().for_each(|(shard, why)| node.replicas.quarantine(shard, why));
     node.replicas.logs.get_or_init(|| logs.iter().map(|log| log.reader.clone()).collect());
     let mut preparers = Vec::new();
     let mut workers = Vec::new();
@@ -168,7 +168,7 @@ pub(super) fn new_node(
     let shared = Arc::new(Shared::new(config.node, table));
     let users = load_users(store)?;
     let knows_users = users.is_some();
-    let memory = Memory::new(config.limits.memory);
+    let memory = Memory::new(config.limits.memory, store.clone(), config.timeouts.busy);
     let mut gateway = gateway(&config, users.unwrap_or_default(), &directory_status);
     gateway.memory = memory.budget.clone();
     if config.metrics.requests {
@@ -181,11 +181,13 @@ pub(super) fn new_node(
     gateway.users.doubt(gateway.started);
     let (store, transport) = (store.clone(), transport.clone());
     let node = Arc::new(Node::new(config, shared, gateway, inboxes, store, directory_status, memory, transport, keys));
-    node.admission.knows_users.send_replace(knows_users);
+    if knows_users {
+        node.users.set_known();
+    }
     node.start_saver()?;
-    node.connect_gateway();
+    node.calls.connect_gateway();
     audit_refused_certificates(&node);
-    node.audit(host::system_event("start").with_detail(env!("CARGO_PKG_VERSION")));
+    node.audit.record(host::system_event("start").with_detail(env!("CARGO_PKG_VERSION")));
     Ok(node)
 }
 
@@ -427,7 +429,7 @@ fn start_worker(
             time: Some((node.config.limits.script.time, clock::now)),
             ..ScriptLimits::DEFAULT
         },
-        script_server: Some(node.script_server()),
+        script_server: Some(node.calls.script_server()),
         coordination: node.config.coordination_limits(),
         budgets: node.config.budgets.clone(),
         placement: node.config.placement,
@@ -481,34 +483,35 @@ fn start_tasks(
     let features = Arc::new(Features::start(node, &etcd, &drain, &mut routes));
     let (exports, registries) = (&features.exports, &features.registries);
     node.start_tasks();
-    node.spawn_essential("clock", keep_time(node.clone()));
+    node.lifecycle.spawn_essential("clock", keep_time(node.clone()));
     tasks::spawn_job("redundancy", node, redundancy::log_warnings);
 
     port_http::start(node, routes, web_console::mount, listeners.http);
     for (listener, port) in [(listeners.redis, Port::Plain), (listeners.redis_cluster, Port::Cluster)] {
         let listen = port_redis::listen(node.clone(), exports.clone(), listener, port);
-        node.spawn_essential("redis-port", until(drain.clone(), listen));
+        node.lifecycle.spawn_essential("redis-port", until(drain.clone(), listen));
     }
     tasks::spawn_job("idle-clients", node, port_redis::sweep);
     let own_ports = super::namespace_ports::serve(node.clone(), etcd.clone(), exports.clone(), drain.clone());
-    node.spawn_essential("namespace-ports", until(drain.clone(), own_ports));
+    node.lifecycle.spawn_essential("namespace-ports", until(drain.clone(), own_ports));
     if let Some(listener) = listeners.consul {
         let serve = port_consul::serve(node.clone(), registries.clone(), listener, drain.clone());
-        node.spawn_essential("consul-port", serve);
+        node.lifecycle.spawn_essential("consul-port", serve);
     }
     if let Some(sockets) = listeners.dns {
         let serve = port_dns::serve(node.clone(), registries.clone(), sockets);
-        node.spawn_essential("dns-port", until(drain.clone(), serve));
+        node.lifecycle.spawn_essential("dns-port", until(drain.clone(), serve));
     }
-    node.spawn_essential("etcd-port", etcd.serve(listeners.etcd, None, drain));
+    node.lifecycle.spawn_essential("etcd-port", etcd.serve(listeners.etcd, None, drain));
 
-    node.spawn_essential("loopback", peer::loop_back(node.clone()));
+    node.lifecycle.spawn_essential("loopback", peer::loop_back(node.clone()));
     if let Some(witness) = &witness {
         tasks::spawn_job("lineage", &(witness.clone(), node.clone()), Witness::keep);
     }
     let links = peer::keep_links(node.clone(), hello.clone(), witness.clone(), Rng::new(entropy()));
-    node.spawn_essential("peer-links", links);
-    node.spawn_essential("peer-port", until(peers_stopped, peer::listen(node.clone(), listeners.peer, hello, witness)));
+    node.lifecycle.spawn_essential("peer-links", links);
+    node.lifecycle
+        .spawn_essential("peer-port", until(peers_stopped, peer::listen(node.clone(), listeners.peer, hello, witness)));
     features
 }
 

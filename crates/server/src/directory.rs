@@ -109,7 +109,7 @@ pub(super) async fn remove_set_aside(node: Arc<Node>) {
 /// Whether all nodes with data are up, every shard has a leader, and this node has all its replicas.
 fn is_whole(node: &Node) -> bool {
     let table = node.shared.table();
-    node.directory_status().intact
-        && table.map.stateful_nodes().all(|id| node.alive(NodeId(id)))
+    node.replicas.directory_status().intact
+        && table.map.stateful_nodes().all(|id| node.membership.alive(NodeId(id)))
         && table.shards.values().all(|shard| shard.leader().is_some())
 }

@@ -79,7 +79,7 @@ pub fn run(mut config: Config) -> Result<(), StartError> {
             }
             started => started?,
         };
-        match server.runtime.block_on(signals.unless_stopped(server.node.ended())) {
+        match server.runtime.block_on(signals.unless_stopped(server.node.lifecycle.ended())) {
             None => {
                 tracing::info!(event = "stopping", "draining");
                 server.stop();
@@ -92,7 +92,7 @@ pub fn run(mut config: Config) -> Result<(), StartError> {
                 let unconfined = engine.damage().filter(|_| engine.protected_records().is_none());
                 if let Some((damage, data)) = unconfined.zip(server.data.as_ref()) {
                     // The next process would fail as soon as it meets it.
-                    server.node.engine_damaged(damage);
+                    server.node.replicas.engine_damaged(damage);
                     server.runtime.block_on(mark_engine(&server.node, &data.engine_mark()));
                 }
                 server.features.diagnostics.save();
@@ -139,7 +139,7 @@ async fn watch_engine((node, mark): (Arc<Node>, PathBuf)) {
     loop {
         tokio::time::sleep(ENGINE_INTERVAL).await;
         if mark_engine(&node, &mark).await {
-            return node.end(End::EngineDamaged);
+            return node.lifecycle.end(End::EngineDamaged);
         }
     }
 }
@@ -147,8 +147,8 @@ async fn watch_engine((node, mark): (Arc<Node>, PathBuf)) {
 /// Marks the engine to be set aside at the next start, if it is damaged and enough peers are intact. Returns whether it
 /// was marked.
 async fn mark_engine(node: &Node, mark: &Path) -> bool {
-    let Some(why) = node.engine_damage() else { return false };
-    let (map, status) = (node.shared.table().map.clone(), node.directory_status());
+    let Some(why) = node.replicas.engine_damage() else { return false };
+    let (map, status) = (node.shared.table().map.clone(), node.replicas.directory_status());
     if !bootstrap::enough_peers_intact(&node.config, &node.transport, &map, &status).await {
         return false;
     }
@@ -206,21 +206,22 @@ impl Server {
     pub fn stop(self) {
         let (begun, limit) = (Instant::now(), self.node.config.timeouts.drain);
         // While the system shard still has a leader: all nodes may be stopping.
-        self.node.audit(host::system_event("stop"));
-        self.runtime.block_on(self.node.flush_audit());
+        self.node.audit.record(host::system_event("stop"));
+        self.runtime.block_on(self.node.audit.flush());
         self.runtime.block_on(self.features.meter.flush_before_stop());
-        self.node.begin_drain();
+        self.node.lifecycle.begin_drain();
         self.stop_clients.send_replace(true);
         if self.node.shared.table().map.stateful_nodes().any(|id| id != self.node.id.0) {
             self.node.broadcast_to_consensus(|| ConsensusInput::StepDown);
             wait(begun + limit / 2, || !leads_replicated_shard(&self.node));
         }
         self.node.workers.iter().for_each(|w| w.state.send(StateInput::Drain));
-        self.node.begin_refusing();
+        self.node.lifecycle.begin_refusing();
+        self.node.gateway.clients.drain_all();
         wait(begun + limit, || self.node.is_finished());
         self.node.gateway.clients.close_all();
         wait(Instant::now() + CLOSE_LIMIT, || self.node.gateway.clients.is_empty());
-        self.runtime.block_on(self.node.flush_audit());
+        self.runtime.block_on(self.node.audit.flush());
         self.runtime.block_on(self.features.meter.flush_before_stop());
         if self.node.config.is_gateway() {
             self.runtime.block_on(stateless::leave(&self.node));
@@ -231,7 +232,7 @@ impl Server {
             let _ = self.runtime.block_on(save);
         }
         self.features.observer.save();
-        self.node.begin_stop();
+        self.node.lifecycle.begin_stop();
         self.features.diagnostics.save();
         self.node.keys.close();
         for (worker, threads) in self.node.workers.iter().zip(self.workers) {
@@ -296,7 +297,7 @@ async fn keep_time(node: Arc<Node>) {
             heartbeat_at = now + node.config.raft.heartbeat;
             let times = logs.sample(&node.workers, now);
             node.gateway.review_sites(&node.shared.table(), now);
-            node.compare_clocks(now);
+            node.membership.compare_clocks(now);
             let mut probe = false;
             node.liveness(&mut wakes, |liveness, out| {
                 probe = liveness.observe(times);

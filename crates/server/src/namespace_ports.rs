@@ -67,10 +67,10 @@ fn listen(
     let accepting = if is_etcd {
         let keyspace = map.shards_of(id).find_map(|(_, shard)| shard.keyspace.clone());
         let keyspace = keyspace.unwrap_or_else(|| DEFAULT_KEYSPACE.to_owned());
-        node.spawn_essential("etcd-port", etcd.clone().serve(listener, Some(keyspace), stop.clone()))
+        node.lifecycle.spawn_essential("etcd-port", etcd.clone().serve(listener, Some(keyspace), stop.clone()))
     } else {
         let listen = port_redis::listen(node.clone(), exports.clone(), listener, Port::Namespace(id));
-        node.spawn_essential("redis-port", listen)
+        node.lifecycle.spawn_essential("redis-port", listen)
     };
     Ok(accepting.owned())
 }

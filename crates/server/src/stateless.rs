@@ -49,7 +49,7 @@ pub(super) async fn leave(node: &Node) {
         tokio::select! {
             // Checked first: after a refusal the number may belong to another process.
             biased;
-            _ = node.ended() => {}
+            _ = node.lifecycle.ended() => {}
             // The answer can be lost with the link; the new map or a peer's handshake then confirms the removal.
             () = async {
                 if node.run_admin_command(&remove).await.is_err() {

@@ -31,10 +31,13 @@ fn a_panic_of_a_job_raises_an_alert_and_that_of_an_essential_task_stops_the_node
     let _job = tasks::spawn_job("planted-job", &(), |()| async { panic!("planted") }).owned();
     wait(Instant::now() + DEADLINE, fires);
     assert!(fires());
-    assert!(futures_util::FutureExt::now_or_never(server.node.ended()).is_none(), "a job does not stop the node");
+    assert!(
+        futures_util::FutureExt::now_or_never(server.node.lifecycle.ended()).is_none(),
+        "a job does not stop the node"
+    );
 
-    server.node.spawn_essential("planted-task", async { panic!("planted") });
-    let ended = server.runtime.block_on(tokio::time::timeout(DEADLINE, server.node.ended()));
+    server.node.lifecycle.spawn_essential("planted-task", async { panic!("planted") });
+    let ended = server.runtime.block_on(tokio::time::timeout(DEADLINE, server.node.lifecycle.ended()));
     assert_eq!(ended, Ok(End::Failed("the task 'planted-task' has panicked".to_owned())));
     drop(context);
     server.stop();

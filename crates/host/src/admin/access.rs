@@ -156,7 +156,7 @@ impl Caller {
     fn new(node: &Node, identity: Option<Identity>, address: SocketAddr) -> Caller {
         let is_open = !node.config.auth.required;
         // Read first: the users are installed before this is set.
-        let anonymous = (is_open && node.knows_users()).then(Identity::anonymous);
+        let anonymous = (is_open && node.users.are_known()).then(Identity::anonymous);
         let acting = identity.as_ref().or(anonymous.as_ref());
         let user = acting.and_then(|identity| node.gateway.users.get().resolve(identity, clock::wall()));
         Caller { identity: identity.filter(|_| user.is_some()), address, user, is_open }
@@ -199,9 +199,9 @@ async fn admit(
         Access::Login | Access::Guarded(_) => true,
     };
     if needs_users {
-        let _ = timeout(node.config.timeouts.leader_wait, node.await_users()).await;
+        let _ = timeout(node.config.timeouts.leader_wait, node.users.wait_until_known()).await;
     }
-    let knows_users = node.knows_users();
+    let knows_users = node.users.are_known();
     if let Some(caller) = resume_session(node, remote, headers)? {
         return caller
             .authorize(access, operation)

@@ -6,20 +6,23 @@ use crate::Node;
 pub fn unready_reasons(node: &Node) -> Vec<String> {
     let mut reasons = process_reasons(node);
     reasons.extend(
-        node.quarantined().into_iter().map(|(shard, why)| format!("the replica of {shard} is quarantined: {why}")),
+        node.replicas
+            .quarantined()
+            .into_iter()
+            .map(|(shard, why)| format!("the replica of {shard} is quarantined: {why}")),
     );
-    reasons.extend(node.engine_damage().map(|why| format!("the engine is damaged and to be rebuilt: {why}")));
+    reasons.extend(node.replicas.engine_damage().map(|why| format!("the engine is damaged and to be rebuilt: {why}")));
     let table = node.shared.table();
     let leaderless =
         table.serving().filter(|s| (s.local.is_some() || node.config.is_gateway()) && s.leader().is_none());
     reasons.extend(leaderless.map(|s| format!("{} has no known leader", s.id)));
     if reasons.is_empty() {
-        reasons = node.missed_while_down();
+        reasons = node.replicas.missed_while_down(&node.membership);
     }
     // A missing link does not make a node unready, but it is often the cause.
     if !reasons.is_empty() {
         let link_error = |id| Some(format!("cannot reach {id} at {}", node.peers.link_error(id)?));
-        reasons.extend(node.others().into_iter().filter_map(link_error));
+        reasons.extend(node.membership.others().into_iter().filter_map(link_error));
     }
     reasons
 }
@@ -28,9 +31,9 @@ pub fn unready_reasons(node: &Node) -> Vec<String> {
 pub fn process_reasons(node: &Node) -> Vec<String> {
     let is_member = node.shared.table().map.nodes.contains_key(&node.id.0);
     let conditions = [
-        (node.draining(), "the node is shutting down"),
+        (node.lifecycle.draining(), "the node is shutting down"),
         (!is_member, "the cluster map with this node has not arrived yet"),
-        (!node.knows_users(), "the cluster's users are not known yet"),
+        (!node.users.are_known(), "the cluster's users are not known yet"),
     ];
     conditions.into_iter().filter(|(holds, _)| *holds).map(|(_, reason)| reason.to_owned()).collect()
 }

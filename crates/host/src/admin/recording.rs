@@ -53,7 +53,7 @@ pub async fn recorded<T>(
     {
         event = with_parameters(event, body);
     }
-    node.audit_change(event, work, outcome).await
+    node.audit.record_change(event, work, outcome).await
 }
 
 /// The namespaces that an operation names in its path, in a list, or by the ID of a restore or a rule. Commas separate them.
@@ -121,12 +121,12 @@ pub fn describe_command(node: &Node, command: &AdminCommand) {
 
 /// Describes the request to an unversioned route by its parameters.
 pub fn describe(node: &Node, parameters: Value) {
-    node.describe_change(|event| with_parameters(event, parameters));
+    node.audit.describe_change(|event| with_parameters(event, parameters));
 }
 
 /// Records a request that was refused for lack of credentials or of a right. `operation` is `None` for an unknown path.
 pub fn denied(node: &Node, caller: &Caller, operation: Option<Operation>) {
-    node.audit(event(caller, operation).with_outcome(Outcome::Denied));
+    node.audit.record(event(caller, operation).with_outcome(Outcome::Denied));
 }
 
 /// The record of an operation by a caller.

@@ -105,7 +105,7 @@ impl Admitted {
     /// Records an error if it is a denial. An admin command has a record of its own.
     pub fn audit_denial<E>(&self, error: &E, errors: &Errors<E>, accesses: &[KeyAccess]) {
         let is_denial = (errors.outcome)(error) == Outcome::Denied;
-        if !is_denial || !self.node.gateway.audit.is_enabled() || self.node.is_auditing_change() {
+        if !is_denial || !self.node.gateway.audit.is_enabled() || self.node.audit.is_recording_change() {
             return;
         }
         let category = match accesses.iter().map(|access| access.is_write).max() {
@@ -116,7 +116,7 @@ impl Admitted {
         let event = self.event(category, keys.collect());
         // A name that is no namespace's may be a misplaced secret.
         let event = if self.namespace.id.is_some() { event } else { event.in_namespace("") };
-        self.node.audit(event.with_detail((errors.message)(error)).with_outcome(Outcome::Denied));
+        self.node.audit.record(event.with_detail((errors.message)(error)).with_outcome(Outcome::Denied));
     }
 }
 
@@ -176,7 +176,8 @@ impl Permit {
         let node = &self.0.node;
         for is_write in [false, true] {
             let is_selected = |access: &&KeyAccess| {
-                access.is_write == is_write && node.audits_range(self.namespace(), is_write, &access.key, &access.end)
+                access.is_write == is_write
+                    && node.audit.selects_range(self.namespace(), is_write, &access.key, &access.end)
             };
             let selected: Vec<_> = accesses
                 .iter()
@@ -184,7 +185,7 @@ impl Permit {
                 .map(|access| access.pseudonymized(node, self.namespace()))
                 .collect();
             for keys in selected.chunks(KEYS_MAX) {
-                records.0.push(node.audit_access(self.event(category(is_write), keys.to_vec()))?);
+                records.0.push(node.audit.begin_access(self.event(category(is_write), keys.to_vec()))?);
             }
         }
         Ok(())

@@ -8,7 +8,8 @@ use crate::trace::{CANCELLED, Details, Sampling, Scope, TraceContext};
 use crate::{Node, clock};
 use access::DEFAULT_USER;
 use cluster::NamespaceId;
-use gateway::{ErrorKind, Protocol};
+use gateway::{ErrorKind, Gateway, Protocol};
+use node::Shared;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -193,7 +194,12 @@ impl Request {
         let written = if is_write { bytes } else { 0 };
         let usage = Usage {
             bytes_in: bytes as u64,
-            bytes_between_zones: self.node.write_bytes_between_zones(account.tenant().namespace, written),
+            bytes_between_zones: bytes_between_zones(
+                &self.node.gateway,
+                &self.node.shared,
+                account.tenant().namespace,
+                written,
+            ),
             cpu_ns: self.cpu_ns(shard_cost_ns(is_write, bytes)),
             ..Usage::default()
         };
@@ -213,7 +219,7 @@ impl Request {
                 Admission::Granted => return Ok(()),
                 Admission::Refused(refusal) => return Err(refusal),
                 // The port refuses it, and a shutdown must not wait for its delay.
-                Admission::Delayed(_) if self.node.is_refusing() => return Ok(()),
+                Admission::Delayed(_) if self.node.lifecycle.is_refusing() => return Ok(()),
                 Admission::Delayed(ticket) => {
                     // Boxed, so that the timer takes no space in requests that are not delayed.
                     Box::pin(tokio::time::sleep(ticket.until.since(clock::now()))).await;
@@ -272,4 +278,14 @@ impl Drop for Request {
             self.finish(Completion { error, code: Some(CANCELLED), ..Completion::default() });
         }
     }
+}
+
+/// The bytes that cross between zones when this node writes `bytes` to a coordination namespace.
+fn bytes_between_zones(gateway: &Gateway, shared: &Shared, namespace: NamespaceId, bytes: usize) -> u64 {
+    if bytes == 0 || !gateway.tenants.has_zones() {
+        return 0;
+    }
+    let table = shared.table();
+    let shard = table.shards_of(namespace).next();
+    shard.map_or(0, |shard| bytes as u64 * gateway::zone_crossings(&table, shared.node, shard.id, true))
 }

@@ -66,7 +66,7 @@ pub fn may_request(theirs: &Hello) -> bool {
 
 /// The offer for a node that joins here. It is another node's if this one is a gateway, or is not encrypted yet.
 pub async fn cluster_offer(node: &Arc<Node>) -> Option<Offer> {
-    let mut others = node.gather(&SHARED_SETTINGS, &()).await.reports;
+    let mut others = node.calls.gather(&SHARED_SETTINGS, &()).await.reports;
     let own = others.remove(&node.id)?;
     Some(Offer::best([own].into_iter().chain(others.into_values()))?.fit_to_send(&node.config))
 }

@@ -42,7 +42,9 @@ pub async fn await_registration(node: &Node, command: &AdminCommand) {
     {
         let are_registered = || {
             let map = node.shared.table().map.clone();
-            map.stateful_nodes().all(|id| map.nodes[&id].engine != 0 || !node.alive(NodeId(id))).then_some(())
+            map.stateful_nodes()
+                .all(|id| map.nodes[&id].engine != 0 || !node.membership.alive(NodeId(id)))
+                .then_some(())
         };
         poll(REGISTRATION_TIMEOUT, are_registered).await;
     }

@@ -171,7 +171,7 @@ pub async fn catch_up_with_leader(node: &Node) -> Result<Arc<ClusterMap>, Error>
 
 /// The map versions that the reachable peers last reported. A peer with a stalled disk adopts no map, and is left out.
 fn peer_versions(node: &Node) -> Vec<u64> {
-    let health = node.others().into_iter().map(|id| node.health(id, clock::now()));
+    let health = node.membership.others().into_iter().map(|id| node.membership.health(id, clock::now()));
     let following = health.filter(|health| health.silent.is_none() && health.eligibility.0 != Eligibility::Stalled);
     following.filter_map(|health| health.map_version).collect()
 }

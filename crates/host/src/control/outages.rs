@@ -50,7 +50,7 @@ fn of_site(node: &Node, table: &RouteTable, id: NamespaceId) -> Option<SiteOutag
 
 /// An idle leader keeps its role without a majority, and a node may not know the leader of a shard that it does not host.
 fn is_down(node: &Node, table: &RouteTable, shard: &ShardHandle) -> bool {
-    let is_up = |id: &&u64| **id == node.id.0 || node.alive(NodeId(**id));
+    let is_up = |id: &&u64| **id == node.id.0 || node.membership.alive(NodeId(**id));
     let has_majority = |nodes: &[u64]| 2 * nodes.iter().filter(is_up).count() > nodes.len();
     (shard.local.is_some() && shard.leader().is_none())
         || table.map.shards.get(&shard.id.0).is_some_and(|it| !has_majority(&it.replicas) && !has_majority(&it.from))

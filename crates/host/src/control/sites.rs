@@ -100,8 +100,9 @@ pub async fn gather(node: &Node, is_wanted: impl Fn(&str) -> bool) -> BTreeMap<S
     let shards = map.shards.values().filter(|shard| names.contains_key(&map.parent_of(shard.namespace)));
     let mut holders =
         BTreeSet::from_iter(shards.flat_map(|it| it.replicas.iter().chain(&it.from)).copied().map(NodeId));
-    holders.retain(|holder| node.alive(*holder));
-    let answers = join_all(holders.into_iter().map(|holder| node.call_node(holder, &CALL, &(), CALL_TIMEOUT))).await;
+    holders.retain(|holder| node.membership.alive(*holder));
+    let answers =
+        join_all(holders.into_iter().map(|holder| node.calls.call_node(holder, &CALL, &(), CALL_TIMEOUT))).await;
     let mut answers = Vec::from_iter(answers.into_iter().flatten().flatten());
     // Of two nodes that claim to lead a shard, the later one wins.
     answers.sort_by_key(|(_, report)| report.term);

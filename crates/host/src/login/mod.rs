@@ -115,7 +115,7 @@ pub async fn authenticate(
             if node.gateway.audit.is_enabled() {
                 let user = node.gateway.users.get().resolve(&identity, clock::wall());
                 let actor = gateway::audit::actor(&identity, &source, port);
-                node.audit(login_event(actor, user.as_ref(), Outcome::Success));
+                node.audit.record(login_event(actor, user.as_ref(), Outcome::Success));
             }
             Ok(identity)
         }
@@ -175,7 +175,7 @@ async fn verify_password(node: &Node, name: &[u8], password: &Bytes) -> Result<I
     let users = node.gateway.users.get();
     let rejection = match users.check_password(name, password) {
         // `nopass` accepts anything, which is no proof. Nor is the default user of a node that has no users yet.
-        Ok(identity) if identity.proof == Proof::Anonymous && (auth.required || !node.knows_users()) => {
+        Ok(identity) if identity.proof == Proof::Anonymous && (auth.required || !node.users.are_known()) => {
             Rejection::WrongPassword
         }
         Ok(identity) => return Ok(identity),
@@ -202,7 +202,7 @@ async fn verify_slow_hashes(node: &Node, users: &Users, name: &[u8], password: &
 
 /// A node that has no user list yet cannot tell that credentials are wrong.
 fn refusal(node: &Node, rejection: Rejection) -> LoginError {
-    if node.knows_users() {
+    if node.users.are_known() {
         rejection.into()
     } else {
         LoginError::Unavailable("this node does not know the cluster's users yet".to_owned())
@@ -243,7 +243,7 @@ fn audit_failure(node: &Node, credentials: &Credentials, source: SocketAddr, por
     let outcome = if matches!(error, LoginError::Unavailable(_)) { Outcome::Failure } else { Outcome::Denied };
     let claimed = node.gateway.users.get().get(&user).cloned();
     let actor = Actor { user, method, credential, ..Actor::anonymous(&source, port) };
-    node.audit(login_event(actor, claimed.as_ref(), outcome).with_detail(error.to_string()));
+    node.audit.record(login_event(actor, claimed.as_ref(), outcome).with_detail(error.to_string()));
 }
 
 /// The record names the namespaces of the user's tenant, because the user's name may pass to another tenant later.

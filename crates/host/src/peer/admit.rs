@@ -36,7 +36,7 @@ pub async fn judge(node: &Node, theirs: &Hello, last: Option<(Incarnation, bool)
         return apply(node, theirs, record, known).await;
     }
     let joined = known.as_ref().map_or(0, |known| known.joined);
-    let runs = last.is_some_and(|(_, is_connected)| is_connected) && node.alive(theirs.node);
+    let runs = last.is_some_and(|(_, is_connected)| is_connected) && node.membership.alive(theirs.node);
     let last = last.map(|(incarnation, _)| incarnation);
     match believe(theirs.node.0, joined, last.as_ref(), runs, &theirs.incarnation_number()) {
         Ok(()) => Verdict { member: known.is_some(), refused: None },
@@ -63,15 +63,15 @@ async fn admit(node: &Node, theirs: &Hello, command: &AdminCommand) -> AdminOutc
     if expected == Ok(true) {
         let outcome =
             |result: &AdminOutcome| if matches!(result, Ok(Ok(()))) { Outcome::Success } else { Outcome::Failure };
-        return node.audit_change(event, node.run_admin_command(command), outcome).await;
+        return node.audit.record_change(event, node.run_admin_command(command), outcome).await;
     }
     // An applicant can repeat this at will, so its refusal takes the rate-limited path.
     let result = node.run_admin_command(command).await;
     match &result {
         // It was admitted before.
         Ok(Ok(())) if expected.is_ok() => {}
-        Ok(Ok(())) => node.audit(event),
-        Ok(Err(refused)) => node.audit(event.with_detail(&refused.why).with_outcome(Outcome::Denied)),
+        Ok(Ok(())) => node.audit.record(event),
+        Ok(Err(refused)) => node.audit.record(event.with_detail(&refused.why).with_outcome(Outcome::Denied)),
         Err(_) => {}
     }
     result
@@ -84,14 +84,14 @@ async fn apply(node: &Node, theirs: &Hello, record: NodeRecord, known: Option<No
         return Verdict { member: false, refused: Some(refusal.into()) };
     }
     // A dead gateway need not keep its addresses until the planner removes it. The applicant asks again.
-    for dead in map.gateways_at(theirs.node.0, &record).filter(|id| !node.alive(NodeId(*id))) {
+    for dead in map.gateways_at(theirs.node.0, &record).filter(|id| !node.membership.alive(NodeId(*id))) {
         node.with_wakes(|wakes| node.send_admin_command(&AdminCommand::RemoveNode { node: dead }, wakes));
     }
     // A gateway joins anew at every start, and its clock has no part in the cluster time.
     let ignores_own_clock = record.role == Role::Gateway && map.cluster_version.allows(Feature::Resilience);
     let (directory, token) = (theirs.directory_status.directory, theirs.token.clone());
     let applicant = Applicant { node: theirs.node.0, record, directory, token };
-    let runs = node.alive(theirs.node);
+    let runs = node.membership.alive(theirs.node);
     let command = match applicant.without_needless_token(&map, runs, clock::wall()).order(known.as_ref(), runs) {
         Ok(Some(command)) => command,
         Ok(None) => return Verdict::MEMBER,

@@ -29,7 +29,7 @@ pub async fn keep_links(node: Arc<Node>, hello: Hello, witness: Option<Arc<Witne
             if !dialled.get(peer).is_some_and(|known| Arc::ptr_eq(known, outbox)) {
                 let rng = Rng::new(rng.next_u64());
                 let dial = dial(node.clone(), *peer, outbox.clone(), hello.clone(), witness.clone(), rng);
-                node.spawn_essential("peer-dialer", dial);
+                node.lifecycle.spawn_essential("peer-dialer", dial);
             }
         }
         dialled = outboxes;
@@ -82,7 +82,7 @@ async fn dial(
                     // One is enough, though others may accept this process.
                     let since = *refused_since.get_or_insert_with(clock::now);
                     if clock::now().since(since) >= identity_grace(&node.config) {
-                        node.end(End::Refused(why.clone()));
+                        node.lifecycle.end(End::Refused(why.clone()));
                     }
                 } else {
                     refused_since = None;
@@ -146,7 +146,7 @@ async fn open(
     let greet = |socket: TcpStream| async move {
         platform::set_tcp_user_timeout(&socket, WRITE_TIMEOUT)?;
         let mut stream = node.transport.dial(socket, address, HELLO_TIMEOUT).await?;
-        let ours = Hello { directory_status: node.directory_status(), wall: clock::wall(), ..hello.clone() };
+        let ours = Hello { directory_status: node.replicas.directory_status(), wall: clock::wall(), ..hello.clone() };
         let (theirs, version) = handshake(&mut stream, &mut BytesMut::new(), &ours, Some(peer)).await?;
         Ok((stream, theirs, version))
     };

@@ -87,7 +87,7 @@ async fn serve(
         theirs => theirs?,
     };
     let is_compatible = hello.agree(&theirs).is_ok();
-    let is_foreign = node.directory_status().is_foreign_to(&theirs.directory_status);
+    let is_foreign = node.replicas.directory_status().is_foreign_to(&theirs.directory_status);
     let Verdict { member, refused } = match node.check_peer_version(&theirs) {
         _ if !is_compatible => Verdict::default(),
         _ if is_foreign => Verdict::retryable(false, LinkError::OtherCluster),
@@ -99,7 +99,7 @@ async fn serve(
     // A node of another cluster must not take this map for a later one of its own that has removed it.
     let map_version = if is_foreign { 0 } else { map.version };
     // Read after the map, so that the reported cluster version is at least the map's.
-    let directory_status = node.directory_status();
+    let directory_status = node.replicas.directory_status();
     let (wall, why) = (clock::wall(), refused.as_ref().map(|refused| refused.why.clone()));
     let joined = map.nodes.get(&theirs.node.0).map_or(0, |record| record.joined);
     let testifies = witness.as_ref().filter(|_| theirs.keeps_ledger && is_compatible && !is_foreign);
@@ -129,7 +129,7 @@ async fn serve(
     warn_on_clock_skew(&theirs);
     let boot = theirs.boot;
     // Invalidations were lost while there was no connection.
-    node.invalidate_client_caches();
+    node.relay.invalidate_client_caches();
     let source = stream.remote_addr();
     let observer = witness.map(|witness| Observer::new(witness, theirs.node));
     let end = tokio::select! {

@@ -74,7 +74,7 @@ impl Router {
                 }
             }
             PeerMessage::SessionClosed { session } => {
-                self.node.forwards_abandoned(self.from, session.client..=session.client);
+                self.node.routing.forwards_abandoned(self.from, session.client..=session.client);
                 for worker in 0..self.workers.len() {
                     self.send_in_order(worker, StateInput::SessionClosed(session));
                 }
@@ -82,12 +82,12 @@ impl Router {
             PeerMessage::Publish(publication) => {
                 self.node.gateway.publish(&publication, clock::now());
             }
-            notice @ PeerMessage::Backup(_) => self.node.take_notice(self.from, &notice),
-            PeerMessage::Clients(message) => self.node.client_message(self.from, message),
-            PeerMessage::Pause(pause) => self.node.adopt_pause(pause),
-            PeerMessage::TrackingOn => self.node.set_tracking_peer(self.from, true),
-            PeerMessage::TrackingOff => self.node.set_tracking_peer(self.from, false),
-            PeerMessage::Changed(changes) => self.node.peer_keys_changed(self.from, &changes),
+            notice @ PeerMessage::Backup(_) => self.node.calls.take_notice(self.from, &notice),
+            PeerMessage::Clients(message) => self.node.calls.client_message(self.from, message),
+            PeerMessage::Pause(pause) => self.node.relay.adopt_pause(pause),
+            PeerMessage::TrackingOn => self.node.relay.set_tracking_peer(self.from, true),
+            PeerMessage::TrackingOff => self.node.relay.set_tracking_peer(self.from, false),
+            PeerMessage::Changed(changes) => self.node.relay.peer_keys_changed(self.from, &changes),
             PeerMessage::Liveness { .. }
             | PeerMessage::MapWanted
             | PeerMessage::Map { .. }
@@ -137,7 +137,7 @@ impl Router {
 
     /// Answers a read from the local replica where it qualifies, unless earlier requests of its connection are under way.
     fn forward(&mut self, id: u64, request: Request) {
-        if self.node.is_refusing() {
+        if self.node.lifecycle.is_refusing() {
             return self.reply(id, ForwardedReply::Failed(Fault::ShuttingDown));
         }
         // The sender's own budget made it wait. Several senders together may still be too much.
@@ -148,7 +148,7 @@ impl Router {
             return self.reply(id, ForwardedReply::Failed(Fault::Overloaded));
         }
         let is_unordered = request.is_replica_read();
-        let is_first = || is_unordered || !self.node.forwards_under_way(self.from, request.session.client);
+        let is_first = || is_unordered || !self.node.routing.forwards_under_way(self.from, request.session.client);
         if self.table_version != self.node.shared.version() {
             self.table_version = self.node.shared.version();
             self.table = self.node.shared.table();

@@ -73,7 +73,7 @@ impl Witness {
             self.ledger.lock().confirm(&next);
             if saver.announced.replace(next.own().clone()).as_ref() != Some(next.own()) {
                 let announcement = self.announcement();
-                node.others().into_iter().for_each(|peer| node.peers.send(peer, announcement.clone()));
+                node.membership.others().into_iter().for_each(|peer| node.peers.send(peer, announcement.clone()));
             }
             true
         })
@@ -114,7 +114,7 @@ impl Witness {
             Meeting::Forked => Err(LinkError::Forked),
             Meeting::Outdated => {
                 self.is_outdated.send_replace(true);
-                node.end(End::Outdated);
+                node.lifecycle.end(End::Outdated);
                 Err(LinkError::OutdatedDirectory)
             }
         }

@@ -2,10 +2,10 @@
 //!
 //! | to record | call |
 //! |---|---|
-//! | A login or a refusal | [`Node::audit`] |
+//! | A login or a refusal | [`AuditLog::record`] |
 //! | A read or write | `Permit::audited` |
-//! | An admin command that commits in the system shard | [`Node::audit_change`] around the code that submits it |
-//! | Any other admin command | [`Node::audit_command`] before it runs, or [`Node::audit_start`] within `audit_change` |
+//! | An admin command that commits in the system shard | [`AuditLog::record_change`] around the code that submits it |
+//! | Any other admin command | [`AuditLog::begin_command`] before it runs, or [`AuditLog::record_start`] within `record_change` |
 
 use crate::mailbox::Answer;
 use crate::{Node, clock};
@@ -15,6 +15,7 @@ use command::{Fault, Reply};
 use gateway::RequestPath;
 use gateway::audit::{AuditUnavailable, Auditor};
 use gateway::etcd::INTERNAL_NAMESPACES;
+use node::Shared;
 use parking_lot::Mutex;
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -48,9 +49,11 @@ struct Change {
     trace_id: Option<u128>,
 }
 
-/// Connects the writer task with those who wait for it.
-#[derive(Debug, Default)]
-pub struct AuditWriter {
+/// This node's end of the audit log: it queues events, and connects the writer task with the requests that wait for their records.
+pub struct AuditLog {
+    auditor: Arc<Auditor>,
+    shared: Arc<Shared>,
+    request_timeout: Duration,
     /// Asks for a batch to be sent at once.
     hurry: Notify,
     /// Signalled after each attempt.
@@ -109,36 +112,40 @@ fn is_plain_word(text: &str) -> bool {
     text.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'-')
 }
 
-impl Node {
+impl AuditLog {
+    pub(super) fn new(auditor: Arc<Auditor>, shared: Arc<Shared>, request_timeout: Duration) -> AuditLog {
+        AuditLog { auditor, shared, request_timeout, hurry: Notify::new(), attempts: watch::Sender::default() }
+    }
+
     /// Records an event if the audit log is on. It does not wait. Logins and refusals are rate limited.
-    pub fn audit(&self, event: Event) {
-        self.gateway.audit.record(event, clock::wall());
+    pub fn record(&self, event: Event) {
+        self.auditor.record(event, clock::wall());
     }
 
     /// Whether a rule selects a read or a write of an etcd key range. An empty `end` means the one key. Every write of a
     /// client to Polder's own state is selected.
     #[must_use]
-    pub(crate) fn audits_range(&self, namespace: &str, is_write: bool, key: &[u8], end: &[u8]) -> bool {
+    pub(crate) fn selects_range(&self, namespace: &str, is_write: bool, key: &[u8], end: &[u8]) -> bool {
         let is_selected = || {
             self.shared.table().map.audit.rules_for(namespace, !is_write, is_write).any(|rule| rule.overlaps(key, end))
         };
-        self.gateway.audit.is_enabled() && ((is_write && INTERNAL_NAMESPACES.contains(&namespace)) || is_selected())
+        self.auditor.is_enabled() && ((is_write && INTERNAL_NAMESPACES.contains(&namespace)) || is_selected())
     }
 
     /// Begins a read or write that a rule selects.
     ///
     /// # Errors
     /// The request must be refused.
-    pub(crate) fn audit_access(&self, event: Event) -> Result<PendingEvent, AuditUnavailable> {
-        self.gateway.audit.admit().map(|()| self.pending_event(event))
+    pub(crate) fn begin_access(&self, event: Event) -> Result<PendingEvent, AuditUnavailable> {
+        self.auditor.admit().map(|()| self.pending_event(event))
     }
 
     /// Begins an admin command: waits until a record with the outcome `started` is committed, or the attempt has failed.
     ///
     /// # Errors
     /// The command must be refused.
-    pub async fn audit_command(&self, event: Event) -> Result<PendingEvent, AuditUnavailable> {
-        if !self.gateway.audit.is_enabled() {
+    pub async fn begin_command(&self, event: Event) -> Result<PendingEvent, AuditUnavailable> {
+        if !self.auditor.is_enabled() {
             return Ok(PendingEvent(None));
         }
         let pending = self.pending_event(event.clone());
@@ -152,15 +159,15 @@ impl Node {
     }
 
     fn pending_event(&self, event: Event) -> PendingEvent {
-        let auditor = &self.gateway.audit;
+        let auditor = &self.auditor;
         PendingEvent(Some((auditor.clone(), auditor.stamp(event, clock::wall()))))
     }
 
     /// Waits until an event is committed, an attempt to write has failed, or a request would time out.
-    pub async fn await_audit(&self, ticket: Option<Ticket>) {
-        let (Some(ticket), auditor) = (ticket, &self.gateway.audit) else { return };
-        let mut attempts = self.admission.audit_writer.attempts.subscribe();
-        self.admission.audit_writer.hurry.notify_one();
+    pub async fn wait_until_written(&self, ticket: Option<Ticket>) {
+        let (Some(ticket), auditor) = (ticket, &self.auditor) else { return };
+        let mut attempts = self.attempts.subscribe();
+        self.hurry.notify_one();
         // An earlier failure does not count: a leader may have been elected since.
         let settled = async {
             while !auditor.recorder().is_written(ticket) {
@@ -170,25 +177,25 @@ impl Node {
             }
         };
         // The caller checks whether the event was written.
-        let _ = timeout(self.config.timeouts.request, settled).await;
+        let _ = timeout(self.request_timeout, settled).await;
     }
 
     /// Runs `work`, whose calls of [`Node::call_system`] commit `event` together with their effects. If the system shard has recorded
     /// nothing by the end, because `work` failed earlier or found no leader, the event is queued instead.
-    pub async fn audit_change<T>(
+    pub async fn record_change<T>(
         &self,
         event: Event,
         work: impl Future<Output = T>,
         outcome: impl FnOnce(&T) -> Outcome,
     ) -> T {
-        let event = self.gateway.audit.stamp(event, clock::wall());
+        let event = self.auditor.stamp(event, clock::wall());
         let change = Change { event, has_started: false, is_recorded: false, is_in_doubt: false, trace_id: None };
         let recorded = async {
             let result = work.await;
             let outcome = outcome(&result);
             CHANGE.with(|change| log_admin_command(&change.borrow(), outcome));
             let unwritten = CHANGE.with(|change| self.conclude_change(&change.borrow(), outcome));
-            self.await_audit(unwritten).await;
+            self.wait_until_written(unwritten).await;
             result
         };
         CHANGE.scope(RefCell::new(change), recorded).await
@@ -204,43 +211,43 @@ impl Node {
             // The parameters of a refused command may hold a misplaced secret.
             _ => event.with_detail("").with_outcome(outcome),
         };
-        let ticket = self.gateway.audit.record(event, change.event.time);
+        let ticket = self.auditor.record(event, change.event.time);
         ticket.filter(|_| outcome == Outcome::Success && !change.has_started)
     }
 
-    /// Writes a `started` record for the enclosing [`Node::audit_change`], whose effects are outside the system shard.
+    /// Writes a `started` record for the enclosing [`AuditLog::record_change`], whose effects are outside the system shard.
     ///
     /// # Errors
     /// The command must be refused.
-    pub async fn audit_start(&self) -> Result<(), AuditUnavailable> {
+    pub async fn record_start(&self) -> Result<(), AuditUnavailable> {
         let started = CHANGE.try_with(|change| {
             change.borrow_mut().has_started = true;
             change.borrow().event.clone()
         });
         match started {
-            Ok(event) if self.gateway.audit.is_enabled() => self.write_ahead(event).await,
+            Ok(event) if self.auditor.is_enabled() => self.write_ahead(event).await,
             _ => Ok(()),
         }
     }
 
     async fn write_ahead(&self, event: Event) -> Result<(), AuditUnavailable> {
-        let ticket = self.gateway.audit.record(event.with_outcome(Outcome::Started), clock::wall());
-        self.await_audit(ticket).await;
-        self.gateway.audit.admit_written(ticket)
+        let ticket = self.auditor.record(event.with_outcome(Outcome::Started), clock::wall());
+        self.wait_until_written(ticket).await;
+        self.auditor.admit_written(ticket)
     }
 
-    /// Whether the current task runs within [`Node::audit_change`].
+    /// Whether the current task runs within [`AuditLog::record_change`].
     #[must_use]
-    pub(crate) fn is_auditing_change(&self) -> bool {
+    pub(crate) fn is_recording_change(&self) -> bool {
         CHANGE.try_with(|_| ()).is_ok()
     }
 
-    /// Names the trace of the enclosing [`Node::audit_change`], if there is one, for its log line.
+    /// Names the trace of the enclosing [`AuditLog::record_change`], if there is one, for its log line.
     pub fn trace_change(&self, trace_id: Option<u128>) {
         let _ = CHANGE.try_with(|change| change.borrow_mut().trace_id = trace_id);
     }
 
-    /// Amends the event of the enclosing [`Node::audit_change`], if there is one.
+    /// Amends the event of the enclosing [`AuditLog::record_change`], if there is one.
     pub fn describe_change(&self, describe: impl FnOnce(Event) -> Event) {
         let _ = CHANGE.try_with(|change| {
             let event = describe(change.borrow().event.clone());
@@ -248,14 +255,26 @@ impl Node {
         });
     }
 
-    /// Sends a change to the system shard, with the event of the enclosing [`Node::audit_change`].
+    /// Writes what is queued, including the counts of the rate limits. For a shutdown.
+    pub async fn flush(&self) {
+        let ticket = {
+            let mut recorder = self.auditor.recorder();
+            recorder.close_windows();
+            recorder.latest()
+        };
+        let _ = timeout(FLUSH_TIMEOUT, self.wait_until_written(Some(ticket))).await;
+    }
+}
+
+impl Node {
+    /// Sends a change to the system shard, with the event of the enclosing [`AuditLog::record_change`].
     ///
     /// # Errors
     /// The faults of any write.
     pub async fn call_system(&self, mut request: Request) -> Answer {
         let auditor = &self.gateway.audit;
         if let Work::Single(command) = &request.work {
-            self.describe_change(|event| gateway::audit::describe_user_change(event, command));
+            self.audit.describe_change(|event| gateway::audit::describe_user_change(event, command));
         }
         // The command that turns the log on is its first record.
         let is_policy = matches!(&request.work, Work::Control(Control::Admin(command)) if matches!(**command, AdminCommand::Audit { .. }));
@@ -298,16 +317,6 @@ impl Node {
             Err(fault) => Err(fault.to_string()),
         }
     }
-
-    /// Writes what is queued, including the counts of the rate limits. For a shutdown.
-    pub async fn flush_audit(&self) {
-        let ticket = {
-            let mut recorder = self.gateway.audit.recorder();
-            recorder.close_windows();
-            recorder.latest()
-        };
-        let _ = timeout(FLUSH_TIMEOUT, self.await_audit(Some(ticket))).await;
-    }
 }
 
 /// A notice of the node itself.
@@ -325,7 +334,7 @@ pub async fn write_audit_log(node: Arc<Node>) {
             tokio::select! {
                 () = sleep(BATCH_INTERVAL), if auditor.is_enabled() => {}
                 _ = map_version.changed() => {}
-                () = node.admission.audit_writer.hurry.notified() => {}
+                () = node.audit.hurry.notified() => {}
             }
             continue;
         };
@@ -338,11 +347,11 @@ pub async fn write_audit_log(node: Arc<Node>) {
             }
             (false, _) => {}
         }
-        node.admission.audit_writer.attempts.send_replace(());
+        node.audit.attempts.send_replace(());
         if written.is_err() {
             sleep(RETRY_INTERVAL).await;
         } else if !auditor.recorder().has_full_batch() {
-            let _ = timeout(BATCH_INTERVAL, node.admission.audit_writer.hurry.notified()).await;
+            let _ = timeout(BATCH_INTERVAL, node.audit.hurry.notified()).await;
         }
     }
 }
@@ -380,5 +389,5 @@ pub async fn log_checkpoints(node: Arc<Node>) {
             tracing::info!(checkpoint = checkpoint.to_json(), "audit checkpoint");
         }
     };
-    node.while_leader(|_| Some(ShardId::SYSTEM), job).await;
+    node.membership.while_leader(|_| Some(ShardId::SYSTEM), job).await;
 }

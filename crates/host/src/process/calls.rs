@@ -5,7 +5,8 @@
 //! Invariants: wire forms are part of the peer protocol, and never change their meaning. A call that has no handler, or cannot be
 //! decoded, gets no answer; such a notice is ignored. The asking node has authorised its client.
 
-use crate::{Node, tasks};
+use super::queries::Calls;
+use crate::tasks;
 use bytes::Bytes;
 use cluster::{Feature, PeerMessage, Query};
 use command::Reply;
@@ -105,7 +106,7 @@ pub struct Gathered<T> {
     pub missing: Vec<u64>,
 }
 
-impl Node {
+impl Calls {
     /// Answers a call for as long as `service` exists. The handler gets the asking node, and runs in a task of its own.
     pub fn serve_call<S, C, F>(
         &self,
@@ -118,7 +119,7 @@ impl Node {
         F: Future<Output = C::Answer> + Send + 'static,
     {
         let service = Arc::downgrade(service);
-        self.calls.handlers.calls.write().push(Box::new(move |from, query| {
+        self.handlers.calls.write().push(Box::new(move |from, query| {
             let (request, service) = (call.decode(query)?, service.upgrade()?);
             Some(Box::pin(async move { call.encode_answer(handler(service, from, request).await) }))
         }));
@@ -127,7 +128,7 @@ impl Node {
     /// Takes a notice for as long as `service` exists. The handler runs on the link's task, so it must not wait.
     pub fn serve_notice<S: Send + Sync + 'static, N: Notice>(&self, service: &Arc<S>, handler: fn(&Arc<S>, NodeId, N)) {
         let service = Arc::downgrade(service);
-        self.calls.handlers.notices.write().push(Box::new(move |from, message| {
+        self.handlers.notices.write().push(Box::new(move |from, message| {
             let notice = N::from_peer_message(message)?;
             service.upgrade().map(|service| handler(&service, from, notice))
         }));
@@ -142,45 +143,48 @@ impl Node {
         limit: Duration,
     ) -> Option<C::Answer> {
         let query = call.encode(request);
-        let reply =
-            if to == self.id { self.handle(to, &query)?.await } else { self.ask_peer(to, query, limit).await? };
+        let reply = if to == self.shared.node {
+            self.handle(to, &query)?.await
+        } else {
+            self.ask_peer(to, query, limit).await?
+        };
         call.decode_answer(reply)
     }
 
     /// Calls this node and all reachable others. It waits at most two election timeouts for the others.
-    pub async fn gather<C: Call>(self: &Arc<Self>, call: &C, request: &C::Request) -> Gathered<C::Answer> {
+    pub async fn gather<C: Call>(&self, call: &C, request: &C::Request) -> Gathered<C::Answer> {
         let (query, asks_peers) =
             (call.encode(request), self.shared.table().map.cluster_version.allows(Feature::Observability));
-        let own = self.handle(self.id, &query);
-        let own = async { Some((self.id, own?.await)) };
+        let own = self.handle(self.shared.node, &query);
+        let own = async { Some((self.shared.node, own?.await)) };
         let (own, others) = join(
             own,
-            self.clone().ask(query, false, if asks_peers { self.others() } else { Default::default() }, None),
+            self.ask(query, false, if asks_peers { self.neighbours(None) } else { Default::default() }, None),
         )
         .await;
         let answers =
             others.into_iter().chain(own).filter_map(|(node, reply)| Some((node, call.decode_answer(reply)?)));
         let reports = BTreeMap::from_iter(answers);
-        let mut missing = self.others();
-        missing.insert(self.id);
+        let mut missing = self.neighbours(None);
+        missing.insert(self.shared.node);
         missing.retain(|node| !reports.contains_key(node));
         Gathered { reports, missing: missing.into_iter().map(|node| node.0).collect() }
     }
 
     fn handle(&self, from: NodeId, query: &Query) -> Option<BoxFuture<'static, Reply>> {
-        self.calls.handlers.calls.read().iter().find_map(|handler| handler(from, query))
+        self.handlers.calls.read().iter().find_map(|handler| handler(from, query))
     }
 
     /// Starts answering a peer's query, if it is a call with a handler.
     pub(super) fn take_call(self: &Arc<Self>, from: NodeId, id: u64, query: &Query) -> bool {
         let Some(answer) = self.handle(from, query) else { return false };
-        let node = self.clone();
-        tasks::spawn("peer-call", async move { node.send_answer(from, id, answer.await) });
+        let calls = self.clone();
+        tasks::spawn("peer-call", async move { calls.send_answer(from, id, answer.await) });
         true
     }
 
     /// Gives a peer's notice to its handler.
     pub(crate) fn take_notice(&self, from: NodeId, message: &PeerMessage) {
-        self.calls.handlers.notices.read().iter().find_map(|handler| handler(from, message));
+        self.handlers.notices.read().iter().find_map(|handler| handler(from, message));
     }
 }

@@ -1,6 +1,7 @@
 //! Node health: sampling the local logs' sync times, and each node's state with the evidence for it.
 
-use crate::{HEADROOM_MIN_BYTES, Node, STALL_LIMIT, WorkerInbox, clock};
+use super::membership::Membership;
+use crate::{HEADROOM_MIN_BYTES, STALL_LIMIT, WorkerInbox, clock};
 use cluster::Eligibility;
 use cluster::health::{Sign, Trouble};
 use cluster::placement::{ClusterView, Disk};
@@ -126,11 +127,11 @@ impl Evidence {
     }
 }
 
-impl Node {
+impl Membership {
     /// The failure detector's view of a node.
     #[must_use]
     pub fn health(&self, id: NodeId, now: Mono) -> Health {
-        self.membership.liveness.lock().health(id, now)
+        self.liveness.lock().health(id, now)
     }
 
     /// This node's view of the cluster as input for placement. It lacks the shards' loads.
@@ -151,13 +152,13 @@ impl Node {
         let health = self.health(id, now);
         let mut found = Vec::new();
         if let Some(unreachable_for) = health.silent {
-            let dead_after = self.config.placement.repair_after;
+            let dead_after = self.repair_after;
             // Another node may still reach it.
             let is_dead = unreachable_for >= dead_after && health.reached_by.is_empty();
             let state = if is_dead { NodeState::Dead } else { NodeState::Suspect };
             let [silent_s, dead_after_s] = [unreachable_for, dead_after].map(|time| time.as_secs_f64());
             let silence = Evidence::measured(state, "it has sent no heartbeat for", silent_s, dead_after_s, "s");
-            found.push(silence.by(&[self.id], unreachable_for));
+            found.push(silence.by(&[self.shared.node], unreachable_for));
         } else {
             found.extend(self_reported(&health).map(|said| said.by(&[id], now.since(health.eligibility.1))));
         }
@@ -172,7 +173,7 @@ impl Node {
 
     /// Logs a change in a node's leader eligibility. Only the impaired node itself logs the reasons.
     pub(super) fn log_eligibility(&self, id: NodeId, eligibility: Eligibility) {
-        if id == self.id && eligibility == Eligibility::Impaired {
+        if id == self.shared.node && eligibility == Eligibility::Impaired {
             let why: Vec<String> = self.evidence(id, clock::now()).into_iter().map(|evidence| evidence.why).collect();
             tracing::warn!(
                 event = "node-impaired",
@@ -194,7 +195,7 @@ impl Node {
     /// Logs that a peer's heartbeats have stopped.
     pub(super) fn log_suspected(&self, id: NodeId) {
         let health = self.health(id, clock::now());
-        self.membership.logged_suspects.lock().insert(id, clock::now() - health.silent.unwrap_or_default());
+        self.logged_suspects.lock().insert(id, clock::now() - health.silent.unwrap_or_default());
         if health.eligibility.0 == Eligibility::Ineligible {
             tracing::info!(event = "node-stopped", peer = %id, "a node has shut down");
         } else {
@@ -204,7 +205,7 @@ impl Node {
 
     /// Logs that a peer is heard again.
     pub(super) fn log_heard(&self, id: NodeId) {
-        if let Some(since) = self.membership.logged_suspects.lock().remove(&id) {
+        if let Some(since) = self.logged_suspects.lock().remove(&id) {
             let unreachable_ms = clock::now().since(since).as_millis() as u64;
             tracing::info!(event = "node-back", peer = %id, unreachable_ms, "a node is reachable again");
         }

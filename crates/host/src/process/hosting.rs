@@ -35,7 +35,7 @@ impl Node {
         // This node built its first map from its own configuration, which does not match the cluster's.
         if !same_shards && (map.version == table.map.version || table.map.version == FIRST_MAP) {
             let (theirs, ours) = (map.founded().count(), table.map.founded().count());
-            self.fail(format!(
+            self.lifecycle.fail(format!(
                 "the cluster was bootstrapped with {theirs} shards and this node with {ours}: give all nodes the \
                  same namespaces.cluster.shards, and run `polder data set-aside` for this one"
             ));
@@ -52,7 +52,7 @@ impl Node {
         // The cluster version may have risen because this node was removed. Report the removal rather than an outdated
         // release.
         if is_removed && map.cluster_version > self.config.cluster_version_max {
-            self.end(End::Removed);
+            self.lifecycle.end(End::Removed);
             return;
         }
         if !self.persist_version(map.cluster_version) {
@@ -64,12 +64,12 @@ impl Node {
             return;
         }
         if is_removed {
-            self.end(End::Removed);
+            self.lifecycle.end(End::Removed);
             return;
         }
         if map.nodes.get(&self.id.0).is_some_and(|record| record.joined > self.config.advertise.joined) {
             let replaced = IdentityError::Replaced(self.id.0).to_string();
-            self.end(if self.config.is_gateway() { End::Refused(replaced) } else { End::Outdated });
+            self.lifecycle.end(if self.config.is_gateway() { End::Refused(replaced) } else { End::Outdated });
             return;
         }
         if !self.config.is_gateway()
@@ -78,7 +78,7 @@ impl Node {
             tracing::warn!(%error, "the copy of the cluster map could not be saved; it is written with the next map");
         }
         // Send removed nodes the map before their links close, so that they learn of their removal.
-        for gone in self.others().into_iter().filter(|id| !map.nodes.contains_key(&id.0)) {
+        for gone in self.membership.others().into_iter().filter(|id| !map.nodes.contains_key(&id.0)) {
             self.peers.send(gone, PeerMessage::Map { json: map.to_json() });
         }
         self.host(map.clone());
@@ -89,7 +89,7 @@ impl Node {
     pub fn not_a_member(&self, version: u64) {
         let map = &self.shared.table().map;
         if version > map.version && map.nodes.contains_key(&self.id.0) {
-            self.end(End::Removed);
+            self.lifecycle.end(End::Removed);
         }
     }
 
@@ -149,7 +149,7 @@ impl Node {
     pub fn release(&self, shard: ShardId) {
         let _one_at_a_time = self.membership.adopting.lock();
         self.replicas.quarantined.lock().remove(&shard);
-        self.record_comparison(shard, None);
+        self.replicas.record_comparison(shard, None);
         self.replicas.arriving.lock().remove(&shard);
         let table = without(&self.shared.table(), shard, clock::now());
         let map = table.map.clone();

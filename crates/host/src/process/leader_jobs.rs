@@ -2,7 +2,7 @@
 //!
 //! Leadership only avoids wasted work. A deposed leader learns of it late, so every step of a job must be safe on several nodes at once.
 
-use crate::Node;
+use super::membership::Membership;
 use cluster::ClusterMap;
 use std::time::Duration;
 use stdx::ShardId;
@@ -11,11 +11,12 @@ use tokio::time::sleep;
 /// How often leadership is checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-impl Node {
+impl Membership {
     /// Whether this node runs a shard's jobs. A leader does so once it has compared its clock with others.
     #[must_use]
     pub(crate) fn runs_jobs_of(&self, shard: ShardId) -> bool {
-        self.shared.table().shards.get(&shard).and_then(|shard| shard.job_leader(self.id)) == Some(self.id)
+        self.shared.table().shards.get(&shard).and_then(|shard| shard.job_leader(self.shared.node))
+            == Some(self.shared.node)
     }
 
     /// Runs a job whenever this node leads the shard that `shard` finds in the cluster map. Never returns.

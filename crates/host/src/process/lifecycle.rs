@@ -1,6 +1,5 @@
 //! The stages of a node's shutdown, and its reasons to stop by itself.
 
-use crate::Node;
 use crate::tasks::{self, Task};
 use futures_util::FutureExt as _;
 use parking_lot::Mutex;
@@ -9,9 +8,9 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::{Acquire, Release};
 use tokio::sync::Notify;
 
-/// The stages begin in the order of the fields, and none is undone.
+/// A node's progress towards its end. The stages begin in the order of the fields, and none is undone.
 #[derive(Default)]
-pub(super) struct Lifecycle {
+pub struct Lifecycle {
     draining: AtomicBool,
     refusing: AtomicBool,
     stopping: AtomicBool,
@@ -34,39 +33,38 @@ pub enum End {
     Refused(String),
 }
 
-impl Node {
+impl Lifecycle {
     /// Whether the node is being shut down.
     #[must_use]
     pub fn draining(&self) -> bool {
-        self.lifecycle.draining.load(Acquire)
+        self.draining.load(Acquire)
     }
 
     /// Begins the shutdown.
     pub fn begin_drain(&self) {
-        self.lifecycle.draining.store(true, Release);
+        self.draining.store(true, Release);
     }
 
     /// Whether new requests are refused because of a shutdown.
     #[must_use]
     pub fn is_refusing(&self) -> bool {
-        self.lifecycle.refusing.load(Acquire)
+        self.refusing.load(Acquire)
     }
 
     /// Starts refusing new requests from clients and peers. Those in flight are completed.
     pub fn begin_refusing(&self) {
-        self.lifecycle.refusing.store(true, Release);
-        self.gateway.clients.drain_all();
+        self.refusing.store(true, Release);
     }
 
     /// Whether the threads are being stopped.
     #[must_use]
     pub fn is_stopping(&self) -> bool {
-        self.lifecycle.stopping.load(Acquire)
+        self.stopping.load(Acquire)
     }
 
     /// Tells background work to stop.
     pub fn begin_stop(&self) {
-        self.lifecycle.stopping.store(true, Release);
+        self.stopping.store(true, Release);
     }
 
     /// Starts a task whose panic stops the node. The other nodes take over, and a restart rebuilds the task's state.
@@ -75,8 +73,8 @@ impl Node {
         name: &'static str,
         work: impl Future<Output = ()> + Send + 'static,
     ) -> Task<()> {
-        let node = self.clone();
-        let stop_node = move |()| node.fail(format!("the task '{name}' has panicked"));
+        let lifecycle = self.clone();
+        let stop_node = move |()| lifecycle.fail(format!("the task '{name}' has panicked"));
         tasks::spawn(name, tasks::supervised(name, work).map(move |ended| ended.ok_or(()).unwrap_or_else(stop_node)))
     }
 
@@ -88,17 +86,17 @@ impl Node {
 
     /// Stops the node. The first reason is kept.
     pub fn end(&self, why: End) {
-        self.lifecycle.end.lock().get_or_insert(why);
-        self.lifecycle.has_ended.notify_one();
+        self.end.lock().get_or_insert(why);
+        self.has_ended.notify_one();
     }
 
     /// Completes when the node stops by itself.
     pub async fn ended(&self) -> End {
         loop {
-            if let Some(why) = self.lifecycle.end.lock().clone() {
+            if let Some(why) = self.end.lock().clone() {
                 return why;
             }
-            self.lifecycle.has_ended.notified().await;
+            self.has_ended.notified().await;
         }
     }
 }

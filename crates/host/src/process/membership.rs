@@ -11,11 +11,16 @@ use platform::AbortOnPanic;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 use stdx::{Mono, NodeId, ShardId};
 use tokio::sync::{Notify, watch};
 
 /// The state that follows the cluster map and the heartbeats.
 pub struct Membership {
+    pub(super) shared: Arc<Shared>,
+    gateway: Arc<Gateway>,
+    /// How long a node must be unreachable to count as dead.
+    pub(super) repair_after: Duration,
     /// The version of the current cluster map, for tasks that follow it.
     pub map_version: watch::Sender<u64>,
     /// Held while a cluster map is adopted.
@@ -28,11 +33,14 @@ pub struct Membership {
 }
 
 impl Membership {
-    pub(super) fn new(config: &Config, shared: &Arc<Shared>, gateway: &Gateway) -> Membership {
+    pub(super) fn new(config: &Config, shared: &Arc<Shared>, gateway: &Arc<Gateway>) -> Membership {
         // A peer is suspected after an election timeout without a heartbeat.
         let mut liveness = Liveness::new(shared.clone(), gateway.users.clone(), [], config.raft.election_timeout);
         clock::publish(liveness.compare_clocks(clock::now(), clock::machine_offset()));
         Membership {
+            shared: shared.clone(),
+            gateway: gateway.clone(),
+            repair_after: config.placement.repair_after,
             map_version: watch::Sender::new(shared.table().map.version),
             adopting: Mutex::default(),
             liveness: Mutex::new(liveness),
@@ -40,23 +48,37 @@ impl Membership {
             peer_unreachable: Notify::new(),
         }
     }
+
+    /// The other nodes of the cluster.
+    #[must_use]
+    pub fn others(&self) -> BTreeSet<NodeId> {
+        self.shared.table().map.nodes.keys().map(|id| NodeId(*id)).filter(|id| *id != self.shared.node).collect()
+    }
+
+    /// Whether the failure detector considers a node alive.
+    #[must_use]
+    pub fn alive(&self, id: NodeId) -> bool {
+        self.liveness.lock().alive(id)
+    }
+
+    fn publish_suspects(&self) {
+        let mut suspects = self.others();
+        let liveness = self.liveness.lock();
+        suspects.retain(|id| !liveness.alive(*id));
+        drop(liveness);
+        self.gateway.set_suspects(suspects);
+    }
 }
 
 impl Node {
     /// Makes the other nodes of the cluster map the peers of the links and the failure detector.
     pub(crate) fn sync_peers(&self) {
-        let others = self.others();
+        let others = self.membership.others();
         let gone = self.membership.liveness.lock().meet(&others, clock::now());
         // A later node with the same ID must not inherit a removed node's status.
         gone.iter().for_each(|id| self.broadcast_eligibility(*id, Eligibility::Eligible));
-        gone.iter().for_each(|id| self.set_tracking_peer(*id, false));
+        gone.iter().for_each(|id| self.relay.set_tracking_peer(*id, false));
         self.peers.set_peers(&others);
-    }
-
-    /// The other nodes of the cluster.
-    #[must_use]
-    pub fn others(&self) -> BTreeSet<NodeId> {
-        self.shared.table().map.nodes.keys().map(|id| NodeId(*id)).filter(|id| *id != self.id).collect()
     }
 
     /// Updates this node's record in the cluster map, if its advertised addresses have changed.
@@ -69,7 +91,7 @@ impl Node {
         // Peers dial the old address, so this node learns of no leader. Its own messages still arrive, so ask all of
         // them.
         if known.peer != record.peer {
-            for peer in self.others() {
+            for peer in self.membership.others() {
                 let id = self.routing.dispatcher.lock().draw_id();
                 let request = self.gateway.control(ShardId::SYSTEM, admit.clone().into());
                 wakes.send(peer, PeerMessage::Forward { id, request });
@@ -79,7 +101,7 @@ impl Node {
 
     /// Reacts to a shard's leader becoming known or being lost.
     pub(crate) fn leaders_changed(&self, wakes: &mut Wakes) {
-        self.invalidate_client_caches();
+        self.relay.invalidate_client_caches();
         self.gateway.unsubscribe_moved_channels(&self.shared.table(), clock::now());
         self.gateway.announce_masters(&self.shared.table(), clock::now());
         self.dispatch(wakes, |dispatcher, out| dispatcher.leaders_changed(clock::now(), out));
@@ -87,7 +109,7 @@ impl Node {
 
     /// Abandons the requests of an unreachable peer, so that no blocking command consumes data that it cannot deliver.
     fn peer_lost(&self, id: NodeId) {
-        self.forwards_abandoned(id, 0..=u64::MAX);
+        self.routing.forwards_abandoned(id, 0..=u64::MAX);
         self.calls.abandon(id);
         self.workers.iter().for_each(|w| w.state.send(StateInput::PeerLost(id)));
     }
@@ -109,7 +131,7 @@ impl Node {
             match output {
                 LivenessOutput::Send(to, message) => wakes.send(to, message),
                 LivenessOutput::Unreachable(id) => {
-                    self.log_suspected(id);
+                    self.membership.log_suspected(id);
                     self.membership.peer_unreachable.notify_one();
                     suspects = true;
                     leaders = true;
@@ -120,7 +142,7 @@ impl Node {
                     self.dispatch(wakes, |dispatcher, out| dispatcher.link_down(id, clock::now(), out));
                 }
                 LivenessOutput::Reachable(id) => {
-                    self.log_heard(id);
+                    self.membership.log_heard(id);
                     suspects = true;
                     self.broadcast_to_consensus(|| ConsensusInput::LinkUp(id));
                     self.peer_found(id);
@@ -131,14 +153,14 @@ impl Node {
                 LivenessOutput::NewMap(map) => self.adopt_map(&map),
                 LivenessOutput::NewUsers(users) => self.adopt_users(&users),
                 LivenessOutput::Eligibility(id, eligibility) => {
-                    self.log_eligibility(id, eligibility);
+                    self.membership.log_eligibility(id, eligibility);
                     self.broadcast_eligibility(id, eligibility);
                 }
                 LivenessOutput::LeadersChanged => leaders = true,
             }
         }
         if suspects {
-            self.publish_suspects();
+            self.membership.publish_suspects();
         }
         if leaders {
             self.leaders_changed(wakes);
@@ -150,7 +172,7 @@ impl Node {
     pub fn condition(&self) -> Eligibility {
         if self.workers.iter().any(|w| w.full.load(Relaxed)) {
             Eligibility::Full
-        } else if self.draining() {
+        } else if self.lifecycle.draining() {
             Eligibility::Ineligible
         } else if self.workers.iter().any(|w| w.stalled.load(Relaxed)) {
             Eligibility::Stalled
@@ -163,20 +185,6 @@ impl Node {
     pub(crate) fn broadcast_eligibility(&self, id: NodeId, eligibility: Eligibility) {
         self.broadcast_to_consensus(|| ConsensusInput::Eligibility(id, eligibility));
         self.workers.iter().for_each(|w| w.state.send(StateInput::Eligibility(id, eligibility)));
-    }
-
-    /// Whether the failure detector considers a node alive.
-    #[must_use]
-    pub fn alive(&self, id: NodeId) -> bool {
-        self.membership.liveness.lock().alive(id)
-    }
-
-    fn publish_suspects(&self) {
-        let mut suspects = self.others();
-        let liveness = self.membership.liveness.lock();
-        suspects.retain(|id| !liveness.alive(*id));
-        drop(liveness);
-        self.gateway.set_suspects(suspects);
     }
 
     /// Handles an outbound link coming up.
@@ -194,7 +202,7 @@ impl Node {
         self.liveness(&mut wakes, |liveness, _| liveness.link_up(id));
         self.resume_forwarding(id, &mut wakes);
         wakes.finish(&self.peers);
-        self.publish_suspects();
+        self.membership.publish_suspects();
     }
 
     /// Handles a broken link from or to a peer, which suggests that its process has died.
@@ -204,9 +212,9 @@ impl Node {
         self.liveness(&mut wakes, |liveness, _| liveness.link_down(id, now));
         self.broadcast_to_consensus(|| ConsensusInput::LinkDown(id));
         self.peer_lost(id);
-        self.invalidate_client_caches();
+        self.relay.invalidate_client_caches();
         self.dispatch(&mut wakes, |dispatcher, out| dispatcher.link_down(id, now, out));
         wakes.finish(&self.peers);
-        self.publish_suspects();
+        self.membership.publish_suspects();
     }
 }

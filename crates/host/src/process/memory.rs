@@ -19,6 +19,7 @@ use node::MemoryBudget;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
+use storage::Store;
 
 /// The process without any data, and the engine's write buffers.
 const BASE_BYTES: usize = 96 << 20;
@@ -41,6 +42,9 @@ pub struct Memory {
     /// What clients have not read yet.
     pub backlogs: Arc<Backlogs>,
     config: config::Memory,
+    /// Large requests wait while the store is backlogged.
+    store: Store,
+    busy_timeout: Duration,
     /// Held by the first waiter. The lock is fair.
     queue: tokio::sync::Mutex<()>,
     /// The same for requests, which also wait for the engine, and must not hold up reads meanwhile.
@@ -53,12 +57,14 @@ pub struct Memory {
 
 impl Memory {
     /// Nothing is reserved yet.
-    pub fn new(config: config::Memory) -> Memory {
+    pub fn new(config: config::Memory, store: Store, busy_timeout: Duration) -> Memory {
         let budget = Arc::new(MemoryBudget::new(config.total_bytes / 4));
         Memory {
             backlogs: Arc::new(Backlogs::new(config.total_bytes / 4, budget.clone())),
             budget,
             config,
+            store,
+            busy_timeout,
             queue: tokio::sync::Mutex::default(),
             request_queue: tokio::sync::Mutex::default(),
             overdue: Arc::default(),
@@ -131,37 +137,35 @@ impl Memory {
     pub fn cache_capacity(&self) -> usize {
         self.cache_bytes.load(Relaxed)
     }
-}
 
-impl Node {
     /// Whether a large request may be received at once, on a connection that holds `own` bytes.
     pub fn admits_request(&self, own: usize) -> bool {
-        !self.store.is_backlogged() && self.memory.request_queue.try_lock().is_ok() && self.memory.is_free(own)
+        !self.store.is_backlogged() && self.request_queue.try_lock().is_ok() && self.is_free(own)
     }
 
     /// Waits until a large request may be received. It is probably a write, so it waits for the engine here rather than
     /// in its shard's queue, where it would delay other requests.
     pub async fn request_permit(&self, own: usize) {
         let turn = async {
-            let _first = self.memory.request_queue.lock().await;
+            let _first = self.request_queue.lock().await;
             loop {
-                self.memory.turn(own).await;
+                self.turn(own).await;
                 if !self.store.is_backlogged() {
                     return;
                 }
             }
         };
-        self.wait_for_memory(turn).await;
+        self.wait_in_queue(turn).await;
     }
 
     /// Waits in a queue for memory. Once the wait is overdue, slow readers are closed sooner, so that it does not end
     /// in `BUSY`.
-    pub(super) async fn wait_for_memory<T>(&self, turn: impl Future<Output = T>) -> T {
+    pub(super) async fn wait_in_queue<T>(&self, turn: impl Future<Output = T>) -> T {
         let mut turn = std::pin::pin!(turn);
-        if let Ok(granted) = tokio::time::timeout(self.config.timeouts.busy / OVERDUE_PART, &mut turn).await {
+        if let Ok(granted) = tokio::time::timeout(self.busy_timeout / OVERDUE_PART, &mut turn).await {
             return granted;
         }
-        let _overdue = self.memory.overdue.clone();
+        let _overdue = self.overdue.clone();
         turn.await
     }
 }

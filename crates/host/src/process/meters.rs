@@ -1,9 +1,7 @@
 //! Measurements that the node's threads record, and that metrics, history and alerts read.
 
 use super::probe_meters::ProbeMeters;
-use crate::{Node, clock};
-use cluster::NamespaceId;
-use encryption::KeyId;
+use crate::clock;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::fs;
@@ -140,49 +138,6 @@ fn tree_bytes(directory: &Path) -> u64 {
         Err(_) => 0,
     };
     entries.flatten().map(size).sum()
-}
-
-impl Node {
-    /// Bytes of the logs and of the engine, by the data key that they need.
-    #[must_use]
-    pub fn bytes_by_key(&self) -> BTreeMap<KeyId, u64> {
-        let mut total = self.store.engine().bytes_by_key();
-        for (key, bytes) in self.workers.iter().flat_map(|worker| worker.log_bytes_by_key.lock().clone()) {
-            *total.entry(key).or_default() += bytes;
-        }
-        total
-    }
-
-    /// The size of this node's replicas, for each namespace of which it has one, in any site. Blocks on file I/O.
-    #[must_use]
-    pub fn replica_bytes_by_namespace(&self) -> BTreeMap<NamespaceId, u64> {
-        let (mut sizes, table) = (BTreeMap::new(), self.shared.table());
-        for shard in table.serving() {
-            if let Some(local) = &shard.local {
-                *sizes.entry(table.map.parent_of(shard.namespace)).or_default() += local.replica.measured_bytes();
-            }
-        }
-        sizes
-    }
-
-    /// The bytes that cross between zones when this node writes `bytes` to a coordination namespace.
-    #[must_use]
-    pub(crate) fn write_bytes_between_zones(&self, namespace: NamespaceId, bytes: usize) -> u64 {
-        if bytes == 0 || !self.gateway.tenants.has_zones() {
-            return 0;
-        }
-        let table = self.shared.table();
-        let shard = table.shards_of(namespace).next();
-        shard.map_or(0, |shard| bytes as u64 * gateway::zone_crossings(&table, self.id, shard.id, true))
-    }
-
-    /// The requests for data that this node has finished since it started, and how many of them failed through a fault of the
-    /// cluster. Both stay 0 without `metrics.requests`.
-    #[must_use]
-    pub fn request_counts(&self) -> (u64, u64) {
-        let totals = self.gateway.requests.totals();
-        (totals.durations.count(), totals.server_errors)
-    }
 }
 
 #[cfg(test)]

@@ -16,6 +16,7 @@ mod probe_meters;
 mod pubsub;
 mod queries;
 mod reads;
+mod relay;
 mod replicas;
 mod replies;
 mod requests;
@@ -24,19 +25,20 @@ mod saver;
 mod tenants;
 mod time;
 mod traces;
-mod tracking;
 mod users;
 mod version;
 
-pub use audit::{PendingEvent, system_event};
+pub use audit::{AuditLog, PendingEvent, system_event};
 pub use calls::{Call, Gathered, Json, Notice};
 pub use health::{Evidence, LogSampler, NodeState};
 pub use hosting::{AdminOutcome, admin_outcome};
 pub use inbox::{HEADROOM_MIN_BYTES, STALL_LIMIT, Step, WorkerInbox};
-pub use lifecycle::End;
+pub use lifecycle::{End, Lifecycle};
+pub use membership::Membership;
 pub(crate) use memory::spare_bytes;
 pub use memory::{Memory, cache_bytes, large_write_bytes};
 pub use meters::{DiskUse, ReplicationLag};
+pub use queries::Calls;
 pub use users::users_in;
 
 use crate::keys::NodeKeys;
@@ -45,7 +47,7 @@ use crate::login_limits::LoginLimits;
 use crate::mailbox::{Waiter, Wakes};
 use crate::net::Transport;
 use crate::tasks;
-use crate::trace::Tracer;
+use crate::trace::{ClockReading, Tracer};
 use config::Config;
 use gateway::Gateway;
 use namespaces::Namespaces;
@@ -55,7 +57,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use stdx::{NodeId, ShardId};
 use storage::Store;
-use tokio::sync::watch;
 
 /// The state that all threads and tasks of the process share.
 pub struct Node {
@@ -71,8 +72,12 @@ pub struct Node {
     pub shared: Arc<Shared>,
     /// The state that client connections share.
     pub gateway: Arc<Gateway>,
-    /// The state of logins, quotas and the audit log.
+    /// The state of logins and quotas.
     pub admission: Admission,
+    /// The audit log.
+    pub audit: AuditLog,
+    /// Whether the users are known.
+    pub users: users::KnownUsers,
     /// Requests on their way to a shard.
     pub routing: requests::Routing,
     /// The workers' queues.
@@ -82,31 +87,32 @@ pub struct Node {
     /// The status of the local replicas.
     pub replicas: replicas::Replicas,
     /// Links to the other nodes.
-    pub peers: Peers,
+    pub peers: Arc<Peers>,
     /// Liveness of the other nodes, and the adoption of cluster maps.
-    pub membership: membership::Membership,
+    pub membership: Membership,
     /// Calls between nodes, and their handlers.
-    pub calls: queries::Queries,
+    pub calls: Arc<Calls>,
+    /// What Redis clients of one node ask of all nodes.
+    pub relay: relay::Relay,
     /// The memory budget.
     pub memory: Memory,
     /// Counters outside the gateway.
     pub meters: meters::Meters,
     /// Traces and slow requests.
     pub tracer: Tracer,
-    lifecycle: lifecycle::Lifecycle,
+    /// The stage of the shutdown, and the reason for it.
+    pub lifecycle: Arc<Lifecycle>,
     saver: saver::Saver,
 }
 
-/// The state of logins, quotas and the audit log that is not part of the deterministic gateway.
+/// The state of logins and quotas that is not part of the deterministic gateway.
 pub struct Admission {
     /// The namespaces that requests have entered.
     pub namespaces: Namespaces,
     /// Bounds what logins cost.
     pub login_limits: LoginLimits,
-    /// Set once this node has a user list of the cluster. The Redis ports accept no client before that.
-    pub knows_users: watch::Sender<bool>,
-    audit_writer: audit::AuditWriter,
-    unsent_executions: tenants::Unsent,
+    /// Charges scripts and long reads to their tenants.
+    pub executions: Arc<tenants::Executions>,
 }
 
 impl Node {
@@ -123,24 +129,25 @@ impl Node {
         transport: Transport,
         keys: Arc<NodeKeys>,
     ) -> Node {
+        let peers = Arc::new(Peers::new(config.limits.peer_queue_bytes, memory.budget.clone()));
         let admission = Admission {
             namespaces: Namespaces::new(&gateway),
             login_limits: LoginLimits::default(),
-            knows_users: watch::Sender::new(false),
-            audit_writer: audit::AuditWriter::default(),
-            unsent_executions: tenants::Unsent::default(),
+            executions: Arc::new(tenants::Executions::new(shared.clone(), gateway.clone(), peers.clone())),
         };
         let node = Node {
             id: config.node,
-            membership: membership::Membership::new(&config, &shared, &gateway),
+            membership: Membership::new(&config, &shared, &gateway),
             routing: requests::Routing::new(&config, &shared),
-            replicas: replicas::Replicas::new(directory_status),
-            peers: Peers::new(config.limits.peer_queue_bytes, memory.budget.clone()),
-            calls: queries::Queries::new(first_request()),
+            replicas: replicas::Replicas::new(shared.clone(), store.clone(), directory_status),
+            audit: AuditLog::new(gateway.audit.clone(), shared.clone(), config.timeouts.request),
+            users: users::KnownUsers::new(gateway.clone()),
+            calls: Arc::new(Calls::new(shared.clone(), gateway.clone(), peers.clone(), config.raft.election_timeout)),
+            relay: relay::Relay::new(shared.clone(), gateway.clone(), peers.clone(), config.raft.lease_reads),
             meters: meters::Meters::default(),
             saver: saver::Saver::default(),
             tracer: Tracer::new(&config.telemetry, workers.len()),
-            lifecycle: lifecycle::Lifecycle::default(),
+            lifecycle: Arc::default(),
             config,
             transport,
             keys,
@@ -149,6 +156,7 @@ impl Node {
             admission,
             workers,
             store,
+            peers,
             memory,
         };
         node.sync_peers();
@@ -157,12 +165,14 @@ impl Node {
 
     /// Registers the host's own handlers, and starts its tasks. Needs the runtime's context.
     pub fn start_tasks(self: &Arc<Self>) {
-        self.serve_call(self, &users::USERS_VERSION, async |node, _, ()| node.users_version());
-        self.serve_call(self, &traces::Timelines, Node::report_timelines);
-        self.serve_notice(self, Node::tenancy_message);
-        self.spawn_essential("users", users::learn_users(self.clone()));
-        self.spawn_essential("long-reads", reads::serve_long_reads(self.clone()));
-        self.spawn_essential("audit-writer", audit::write_audit_log(self.clone()));
+        self.calls.serve_call(self, &users::USERS_VERSION, async |node, _, ()| node.users.version());
+        self.calls.serve_call(self, &traces::Timelines, async |node, _, query| {
+            node.tracer.journal.answer(query, ClockReading::now())
+        });
+        self.calls.serve_notice(&self.admission.executions, tenants::Executions::receive);
+        self.lifecycle.spawn_essential("users", users::learn_users(self.clone()));
+        self.lifecycle.spawn_essential("long-reads", reads::serve_long_reads(self.clone()));
+        self.lifecycle.spawn_essential("audit-writer", audit::write_audit_log(self.clone()));
         tasks::spawn_job("audit-policy", self, audit::require_audit_log);
         tasks::spawn_job("audit-checkpoints", self, audit::log_checkpoints);
         tasks::spawn_job("memory", self, memory::manage_memory);
@@ -218,12 +228,6 @@ impl Node {
     #[must_use]
     pub fn is_finished(&self) -> bool {
         self.gateway.clients.is_empty() && self.routing.forwarded.lock().is_empty()
-    }
-
-    /// The number of shards that this node leads.
-    #[must_use]
-    pub fn leading(&self) -> usize {
-        self.shared.table().shards.values().filter(|s| s.leader() == Some(self.id)).count()
     }
 }
 

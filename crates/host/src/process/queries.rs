@@ -1,6 +1,7 @@
 //! Sends a `Query` to all reachable nodes, answers theirs, and implements the gateway's hooks for peers and scripts.
 
 use super::calls::Handlers;
+use crate::link::Peers;
 use crate::{Node, clock, tasks};
 use access::User;
 use bytes::Bytes;
@@ -22,7 +23,11 @@ use tokio::time::{Instant, timeout_at};
 const EXPIRY_COUNT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// This node's unanswered queries, and its handlers of other nodes' calls.
-pub struct Queries {
+pub struct Calls {
+    pub(super) shared: Arc<Shared>,
+    pub(super) gateway: Arc<Gateway>,
+    peers: Arc<Peers>,
+    election_timeout: Duration,
     pub(super) handlers: Handlers,
     next_id: AtomicU64,
     /// By the node that was asked and the query's ID. Dropping a sender ends the wait for that node.
@@ -31,10 +36,16 @@ pub struct Queries {
     counting: Semaphore,
 }
 
-impl Queries {
-    pub(super) fn new(first_id: u64) -> Queries {
+impl Calls {
+    pub(super) fn new(
+        shared: Arc<Shared>,
+        gateway: Arc<Gateway>,
+        peers: Arc<Peers>,
+        election_timeout: Duration,
+    ) -> Calls {
         let (handlers, waiting) = Default::default();
-        Queries { handlers, next_id: AtomicU64::new(first_id), waiting, counting: Semaphore::new(1) }
+        let (next_id, counting) = (AtomicU64::new(super::first_request()), Semaphore::new(1));
+        Calls { shared, gateway, peers, election_timeout, handlers, next_id, waiting, counting }
     }
 
     /// An ID that this process has not used, nor an earlier one on this node.
@@ -48,51 +59,56 @@ impl Queries {
     }
 }
 
-/// Removes a query from `Queries` when its asker stops waiting.
+/// Removes a query from `Calls` when its asker stops waiting.
 struct Asked<'a> {
-    queries: &'a Queries,
+    calls: &'a Calls,
     id: u64,
     answers: Vec<(NodeId, oneshot::Receiver<Reply>)>,
 }
 
 impl Drop for Asked<'_> {
     fn drop(&mut self) {
-        let mut waiting = self.queries.waiting.lock();
+        let mut waiting = self.calls.waiting.lock();
         self.answers.iter().for_each(|(node, _)| drop(waiting.remove(&(*node, self.id))));
     }
 }
 
-impl Node {
+impl Calls {
     /// The other nodes that may have clients of the same copy of a namespace: all but those in other sites than `site`.
     #[must_use]
     pub fn neighbours(&self, site: Option<cluster::NamespaceId>) -> BTreeSet<NodeId> {
-        let (table, mut others) = (self.shared.table(), self.others());
-        others.retain(|node| site.is_none_or(|site| !table.map.is_in_other_site(node.0, site)));
-        others
+        let table = self.shared.table();
+        let is_near = |node: &u64| site.is_none_or(|site| !table.map.is_in_other_site(*node, site));
+        table.map.nodes.keys().copied().filter(is_near).map(NodeId).filter(|node| *node != self.shared.node).collect()
+    }
+
+    /// Whether a query to a peer can be expected to arrive.
+    pub(super) fn reaches(&self, peer: NodeId) -> bool {
+        self.gateway.alive(peer) && self.peers.is_up(peer)
     }
 
     /// Asks this node if `own`, and the reachable ones of `peers`. Returns the answers that arrive before their node is
     /// suspected to be down, and within `limit`.
     pub async fn ask(
-        self: Arc<Self>,
+        &self,
         query: Query,
         own: bool,
         peers: BTreeSet<NodeId>,
         limit: Option<Duration>,
     ) -> Vec<(NodeId, Reply)> {
         // A node that sends heartbeats but no answer is given twice as long as an unreachable one.
-        let deadline = Instant::now() + limit.unwrap_or(Duration::MAX).min(2 * self.config.raft.election_timeout);
-        let id = self.calls.draw_id();
-        let mut asked = Asked { queries: &self.calls, id, answers: Vec::new() };
-        for peer in peers.into_iter().filter(|peer| self.gateway.alive(*peer) && self.peers.is_up(*peer)) {
+        let deadline = Instant::now() + limit.unwrap_or(Duration::MAX).min(2 * self.election_timeout);
+        let id = self.draw_id();
+        let mut asked = Asked { calls: self, id, answers: Vec::new() };
+        for peer in peers.into_iter().filter(|peer| self.reaches(*peer)) {
             let (sender, answer) = oneshot::channel();
-            self.calls.waiting.lock().insert((peer, id), sender);
+            self.waiting.lock().insert((peer, id), sender);
             asked.answers.push((peer, answer));
             self.peers.send(peer, PeerMessage::Clients(ClientMessage::Query { id, query: query.clone() }));
         }
         let mut answers = Vec::new();
         if own {
-            answers.push((self.id, self.clone().answer_query(query).await));
+            answers.push((self.shared.node, self.answer_query(query).await));
         }
         for (peer, answer) in &mut asked.answers {
             if let Ok(Ok(reply)) = timeout_at(deadline, answer).await {
@@ -104,9 +120,9 @@ impl Node {
 
     /// Asks one other node. `None` if it becomes unreachable, or does not answer within `limit`.
     pub(super) async fn ask_peer(&self, peer: NodeId, query: Query, limit: Duration) -> Option<Reply> {
-        let (id, (sender, answer)) = (self.calls.draw_id(), oneshot::channel());
-        self.calls.waiting.lock().insert((peer, id), sender);
-        let mut asked = Asked { queries: &self.calls, id, answers: vec![(peer, answer)] };
+        let (id, (sender, answer)) = (self.draw_id(), oneshot::channel());
+        self.waiting.lock().insert((peer, id), sender);
+        let mut asked = Asked { calls: self, id, answers: vec![(peer, answer)] };
         self.peers.send(peer, PeerMessage::Clients(ClientMessage::Query { id, query }));
         timeout_at(Instant::now() + limit, &mut asked.answers[0].1).await.ok()?.ok()
     }
@@ -119,17 +135,17 @@ impl Node {
     pub(crate) fn client_message(self: &Arc<Self>, from: NodeId, message: ClientMessage) {
         match message {
             ClientMessage::Query { id, query } if counts_keys(&query) => {
-                let node = self.clone();
-                let answer = async move { node.send_answer(from, id, node.clone().answer_query(query).await) };
+                let calls = self.clone();
+                let answer = async move { calls.send_answer(from, id, calls.answer_query(query).await) };
                 tasks::spawn("peer-call", answer);
             }
             ClientMessage::Query { id, query } => {
                 if !self.take_call(from, id, &query) {
-                    self.send_answer(from, id, self.with_context(|cx| cx.answer(&query)));
+                    self.send_answer(from, id, with_context(&self.gateway, &self.shared, |cx| cx.answer(&query)));
                 }
             }
             ClientMessage::Answer { id, reply } => {
-                if let Some(asker) = self.calls.waiting.lock().remove(&(from, id)) {
+                if let Some(asker) = self.waiting.lock().remove(&(from, id)) {
                     // The asker may just have given up.
                     let _ = asker.send(reply);
                 }
@@ -139,21 +155,18 @@ impl Node {
         }
     }
 
-    async fn answer_query(self: Arc<Self>, query: Query) -> Reply {
+    async fn answer_query(&self, query: Query) -> Reply {
         if !counts_keys(&query) {
-            return self.with_context(|cx| cx.answer(&query));
+            return with_context(&self.gateway, &self.shared, |cx| cx.answer(&query));
         }
-        let (_guard, node) = (self.calls.counting.acquire().await, self.clone());
-        tasks::blocking(move || node.with_context(|cx| cx.answer(&query))).await
-    }
-
-    fn with_context<T>(&self, work: impl FnOnce(Context<'_>) -> T) -> T {
-        with_context(&self.gateway, &self.shared, work)
+        let _guard = self.counting.acquire().await;
+        let (gateway, shared) = (self.gateway.clone(), self.shared.clone());
+        tasks::blocking(move || with_context(&gateway, &shared, |cx| cx.answer(&query))).await
     }
 
     /// Lets the gateway send to other nodes.
-    pub fn connect_gateway(self: &Arc<Self>) {
-        self.gateway.connect_peers(Box::new(Links(Arc::downgrade(self))), &self.shared.table().map);
+    pub fn connect_gateway(&self) {
+        self.gateway.connect_peers(Box::new(Links(Arc::downgrade(&self.peers))), &self.shared.table().map);
     }
 
     /// The handler of the server commands that scripts call.
@@ -176,24 +189,25 @@ pub async fn count_expiring_keys(node: Arc<Node>) {
     loop {
         tokio::time::sleep(EXPIRY_COUNT_INTERVAL).await;
         let node = node.clone();
-        tasks::blocking(move || node.with_context(|cx| cx.gateway.count_expiring_keys(cx))).await;
+        tasks::blocking(move || with_context(&node.gateway, &node.shared, |cx| cx.gateway.count_expiring_keys(cx)))
+            .await;
     }
 }
 
-/// Weak, because the node owns the gateway.
+/// Weak, so that the links end with the node, whoever still holds its gateway.
 #[derive(Debug)]
-struct Links(Weak<Node>);
+struct Links(Weak<Peers>);
 
 impl PeerSender for Links {
     fn send(&self, to: NodeId, message: PeerMessage) {
-        if let Some(node) = self.0.upgrade() {
-            node.peers.send(to, message);
+        if let Some(peers) = self.0.upgrade() {
+            peers.send(to, message);
         }
     }
 
     fn send_to_all(&self, message: &PeerMessage) {
-        if let Some(node) = self.0.upgrade() {
-            node.peers.send_to_all(message);
+        if let Some(peers) = self.0.upgrade() {
+            peers.send_to_all(message);
         }
     }
 }

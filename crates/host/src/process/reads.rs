@@ -5,14 +5,15 @@
 //! when its snapshot retains too much memory. If its client has left, it is dropped between two pieces.
 
 use crate::mailbox::{Answer, Waiter, Wakes};
-use crate::trace::Hop;
+use crate::trace::{Hop, Recorder, Tracer};
 use crate::{Node, clock, tasks};
 use cluster::NamespaceId;
 use command::Fault;
-use node::{Execution, SnapshotRead};
+use node::{Execution, Milestone, SnapshotRead};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
+use stdx::Mono;
 use telemetry::Histogram;
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore, mpsc};
 
@@ -91,7 +92,7 @@ impl Node {
     }
 
     fn is_wanted(&self, job: &Job) -> bool {
-        !self.is_stopping() && self.is_waiting(&job.to)
+        !self.lifecycle.is_stopping() && self.routing.is_waiting(&job.to)
     }
 
     /// Waiting reads with later and later snapshots would keep every table in memory that was flushed meanwhile.
@@ -122,7 +123,7 @@ async fn serve(node: Arc<Node>, mut job: Job, own_permits: Arc<Semaphore>) {
         permits
     };
     let permits = tokio::select! {
-        permits = node.wait_for_memory(acquire) => Some(permits),
+        permits = node.memory.wait_in_queue(acquire) => Some(permits),
         () = give_up(&node, &job) => None,
     };
     let (node, has_permit) = (node.clone(), permits.is_some());
@@ -131,10 +132,18 @@ async fn serve(node: Arc<Node>, mut job: Job, own_permits: Arc<Semaphore>) {
         let start = clock::now();
         let read = || tasks::catching("long-read", || run(&node, &job)).unwrap_or(Ok(FAILED));
         let answer = if has_permit { read() } else { Err(Fault::Overloaded) };
-        node.trace_long_read(&mut job.to, start);
+        trace(&node.tracer, &mut job.to, start);
         node.with_wakes(|wakes| node.answer(job.to, answer, job.read.index, wakes));
     })
     .await;
+}
+
+/// Records a long read that ran from `start` until now.
+fn trace(tracer: &Tracer, waiter: &mut Waiter, start: Mono) {
+    let (mut recorder, now) = (Recorder::default(), clock::now());
+    waiter.stamp(Milestone::Evaluating(start));
+    waiter.stamp_answered(now, &mut recorder);
+    recorder.flush(&tracer.journal, 0, now);
 }
 
 /// Completes when a read is not to wait any longer.
@@ -154,6 +163,6 @@ fn run(node: &Node, job: &Job) -> Answer {
     let answer = if node.is_wanted(job) { job.read.run(&goes_on) } else { Err(Fault::Overloaded) };
     let time = clock::now().since(began);
     node.routing.long_reads.times.add(time);
-    node.charge_execution(Execution { session: job.read.session, is_script: false, time });
+    node.admission.executions.charge(Execution { session: job.read.session, is_script: false, time });
     answer
 }

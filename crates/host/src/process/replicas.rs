@@ -1,23 +1,27 @@
 //! The condition of this node's replicas: their logs, quarantines, failed consistency checks, and engine corruption.
 
+use super::membership::Membership;
+use crate::clock;
 use crate::datadir::SharedDisk;
-use crate::{Node, clock};
-use cluster::Feature;
+use cluster::{Feature, NamespaceId};
+use node::Shared;
 use parking_lot::Mutex;
 use protocol::peer::DirectoryStatus;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use stdx::{Mono, ShardId};
-use storage::Finding;
 use storage::log::LogReader;
+use storage::{Finding, Store};
 
 /// Damage is reported for at least this long: most repairs end before an operator could see it.
 const REPORTED_FOR: Duration = Duration::from_secs(15 * 60);
 
 /// What a node knows about its replicas beside their state.
 pub struct Replicas {
+    shared: Arc<Shared>,
+    store: Store,
     /// The log of each worker. A gateway has none.
     pub logs: OnceLock<Vec<LogReader<SharedDisk>>>,
     /// Asks the flush thread to write all applied state to the engine.
@@ -37,10 +41,12 @@ pub struct Replicas {
 }
 
 impl Replicas {
-    pub(super) fn new(directory_status: DirectoryStatus) -> Replicas {
+    pub(super) fn new(shared: Arc<Shared>, store: Store, directory_status: DirectoryStatus) -> Replicas {
         let (logs, wants_flush, differences, quarantined, arriving, engine_damage, damaged_at, has_caught_up) =
             Default::default();
         Replicas {
+            shared,
+            store,
             logs,
             wants_flush,
             differences,
@@ -52,35 +58,33 @@ impl Replicas {
             damaged_at,
         }
     }
-}
 
-impl Node {
     /// The data-directory status that this node reports in handshakes.
     #[must_use]
     pub fn directory_status(&self) -> DirectoryStatus {
-        let intact = self.replicas.quarantined.lock().is_empty()
-            && self.replicas.arriving.lock().is_empty()
-            && self.replicas.engine_damage.lock().is_none();
-        let cluster_version = self.shared.table().map.required().max(self.replicas.directory_status.cluster_version);
-        DirectoryStatus { intact, cluster_version, ..self.replicas.directory_status.clone() }
+        let intact = self.quarantined.lock().is_empty()
+            && self.arriving.lock().is_empty()
+            && self.engine_damage.lock().is_none();
+        let cluster_version = self.shared.table().map.required().max(self.directory_status.cluster_version);
+        DirectoryStatus { intact, cluster_version, ..self.directory_status.clone() }
     }
 
     /// What a node that is otherwise ready still lacks of the shards that were created while it was down. They count on its vote.
-    pub(crate) fn missed_while_down(&self) -> Vec<String> {
-        if self.replicas.has_caught_up.load(Ordering::Relaxed) {
+    pub(crate) fn missed_while_down(&self, membership: &Membership) -> Vec<String> {
+        if self.has_caught_up.load(Ordering::Relaxed) {
             return Vec::new();
         }
         let map = self.shared.table().map.clone();
-        let is_ahead = |id| self.alive(id) && self.health(id, clock::now()).map_version > Some(map.version);
-        if self.others().into_iter().any(is_ahead) {
+        let is_ahead = |id| membership.alive(id) && membership.health(id, clock::now()).map_version > Some(map.version);
+        if membership.others().into_iter().any(is_ahead) {
             return vec!["a newer cluster map has not arrived yet".to_owned()];
         }
         let is_voter = |shard: &&ShardId| map.shards.get(&shard.0).is_some_and(|record| record.from.is_empty());
-        let arriving = self.replicas.arriving.lock();
+        let arriving = self.arriving.lock();
         let reasons = Vec::from_iter(
             arriving.iter().filter(is_voter).map(|shard| format!("the replica of {shard} has not arrived yet")),
         );
-        self.replicas.has_caught_up.store(reasons.is_empty(), Ordering::Relaxed);
+        self.has_caught_up.store(reasons.is_empty(), Ordering::Relaxed);
         reasons
     }
 
@@ -111,43 +115,43 @@ impl Node {
                 "a repair waits for disk space, so the damaged replica's data is deleted first; if it still waits, delete keys or enlarge the disk"
             ),
         }
-        *self.replicas.damaged_at.lock() = Some(clock::now());
+        *self.damaged_at.lock() = Some(clock::now());
     }
 
     /// Whether this node has damaged data, or has found some lately.
     #[must_use]
     pub fn has_recent_damage(&self) -> bool {
-        let is_recent = self.replicas.damaged_at.lock().is_some_and(|at| clock::now().since(at) < REPORTED_FOR);
-        is_recent || self.store.engine().damage().is_some() || !self.replicas.quarantined.lock().is_empty()
+        let is_recent = self.damaged_at.lock().is_some_and(|at| clock::now().since(at) < REPORTED_FOR);
+        is_recent || self.store.engine().damage().is_some() || !self.quarantined.lock().is_empty()
     }
 
     /// Records that a local replica is quarantined.
     pub fn quarantine(&self, shard: ShardId, why: String) {
         tracing::error!(event = "replica-quarantined", %shard, why, "replica quarantined: it is rebuilt from its peers");
-        self.replicas.quarantined.lock().insert(shard, why);
-        *self.replicas.damaged_at.lock() = Some(clock::now());
+        self.quarantined.lock().insert(shard, why);
+        *self.damaged_at.lock() = Some(clock::now());
     }
 
     /// Records that a quarantined or new replica was rebuilt from its peers.
     pub fn rebuilt(&self, shard: ShardId) {
         tracing::info!(event = "replica-rebuilt", %shard, "replica rebuilt");
-        self.replicas.quarantined.lock().remove(&shard);
-        self.replicas.arriving.lock().remove(&shard);
+        self.quarantined.lock().remove(&shard);
+        self.arriving.lock().remove(&shard);
     }
 
     /// The quarantined replicas, with the reason for each.
     #[must_use]
     pub fn quarantined(&self) -> BTreeMap<ShardId, String> {
-        self.replicas.quarantined.lock().clone()
+        self.quarantined.lock().clone()
     }
 
     /// Records the result of a consistency check of a shard's replicas.
     pub(crate) fn record_comparison(&self, shard: ShardId, difference: Option<String>) {
         if let Some(how) = difference {
             tracing::error!(event = "replicas-differ", %shard, how, "a consistency check found replicas that differ");
-            self.replicas.differences.lock().insert(shard, how);
+            self.differences.lock().insert(shard, how);
         } else {
-            self.replicas.differences.lock().remove(&shard);
+            self.differences.lock().remove(&shard);
         }
     }
 
@@ -155,14 +159,14 @@ impl Node {
     #[must_use]
     pub fn differences(&self) -> BTreeMap<ShardId, String> {
         let table = self.shared.table();
-        let mut differences = self.replicas.differences.lock().clone();
+        let mut differences = self.differences.lock().clone();
         differences.retain(|shard, _| table.shards.get(shard).is_some_and(|shard| shard.local.is_some()));
         differences
     }
 
     /// Records that the engine has detected corruption. The first report is kept.
     pub fn engine_damaged(&self, why: String) {
-        let mut damage = self.replicas.engine_damage.lock();
+        let mut damage = self.engine_damage.lock();
         if damage.is_none() {
             tracing::error!(
                 event = "engine-damaged",
@@ -176,6 +180,18 @@ impl Node {
     /// The corruption that the engine has detected, if any.
     #[must_use]
     pub fn engine_damage(&self) -> Option<String> {
-        self.replicas.engine_damage.lock().clone()
+        self.engine_damage.lock().clone()
+    }
+
+    /// The size of this node's replicas, for each namespace of which it has one, in any site. Blocks on file I/O.
+    #[must_use]
+    pub fn bytes_by_namespace(&self) -> BTreeMap<NamespaceId, u64> {
+        let (mut sizes, table) = (BTreeMap::new(), self.shared.table());
+        for shard in table.serving() {
+            if let Some(local) = &shard.local {
+                *sizes.entry(table.map.parent_of(shard.namespace)).or_default() += local.replica.measured_bytes();
+            }
+        }
+        sizes
     }
 }

@@ -81,7 +81,7 @@ impl Node {
     /// Waits for memory. Returns whether it came in time, and the client is still there.
     async fn await_reply_memory(&self, mailbox: &Weak<Mailbox>, began: Mono) -> bool {
         let limit = self.config.timeouts.busy;
-        let mut turn = std::pin::pin!(self.wait_for_memory(self.memory.turn(0)));
+        let mut turn = std::pin::pin!(self.memory.wait_in_queue(self.memory.turn(0)));
         while tokio::time::timeout(CHECK_INTERVAL.min(limit), &mut turn).await.is_err() {
             let waited = clock::now().since(began);
             if waited >= limit || !is_wanted(mailbox) {

@@ -15,7 +15,7 @@ use gateway::{Blocked, RequestPath};
 use node::{DispatchOutput, Dispatcher, LARGE_BYTES, Shared, StateInput, Task, WRITE_COPIES};
 use parking_lot::Mutex;
 use platform::AbortOnPanic;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use stdx::NodeId;
@@ -38,8 +38,6 @@ pub struct Routing {
     pub(super) commands_in_flight: Mutex<CommandsInFlight>,
     /// The forwarded requests in flight here, by peer and client ID.
     pub(super) forwarded: Mutex<BTreeMap<(NodeId, u64), Forwards>>,
-    /// The peers that have tracking clients, and need to know which keys change.
-    pub(super) tracking_peers: Mutex<BTreeSet<NodeId>>,
     /// Reads that run from snapshots.
     pub long_reads: LongReads,
 }
@@ -51,19 +49,51 @@ impl Routing {
             return_paths: ReturnPaths::default(),
             commands_in_flight: Mutex::default(),
             forwarded: Mutex::default(),
-            tracking_peers: Mutex::default(),
             long_reads: LongReads::new(config.limits.memory.total_bytes),
+        }
+    }
+
+    /// How many requests were resent because an answer was lost.
+    #[must_use]
+    pub fn resends(&self) -> u64 {
+        self.dispatcher.lock().resends()
+    }
+
+    fn forward_ended(&self, from: NodeId, client: u64) {
+        let mut forwarded = self.forwarded.lock();
+        if let Some(forwards) = forwarded.get_mut(&(from, client)) {
+            forwards.count -= 1;
+            if forwards.count == 0 {
+                forwarded.remove(&(from, client));
+            }
+        }
+    }
+
+    /// Whether a connection of a peer has requests in flight here.
+    #[must_use]
+    pub(crate) fn forwards_under_way(&self, from: NodeId, client: u64) -> bool {
+        self.forwarded.lock().contains_key(&(from, client))
+    }
+
+    /// Marks the requests of these connections of a peer as abandoned.
+    pub(crate) fn forwards_abandoned(&self, from: NodeId, clients: RangeInclusive<u64>) {
+        let keys = (from, *clients.start())..=(from, *clients.end());
+        self.forwarded.lock().range_mut(keys).for_each(|(_, forwards)| forwards.is_abandoned = true);
+    }
+
+    /// Whether the client behind a waiter is still there.
+    pub(super) fn is_waiting(&self, waiter: &Waiter) -> bool {
+        match waiter {
+            // A call holds its mailbox for as long as it waits.
+            Waiter::Client { mailbox, .. } => !mailbox.is_closed() && Arc::strong_count(mailbox) > 1,
+            Waiter::Peer { node, client, .. } => {
+                self.forwarded.lock().get(&(*node, *client)).is_some_and(|f| !f.is_abandoned)
+            }
         }
     }
 }
 
 impl Node {
-    /// How many requests were resent because an answer was lost.
-    #[must_use]
-    pub fn resends(&self) -> u64 {
-        self.routing.dispatcher.lock().resends()
-    }
-
     /// Sends one request, and waits for its answer, which comes by the request's deadline or with the end of a long read.
     pub async fn call(&self, request: Request, path: RequestPath) -> Delivery {
         let (mailbox, mut wakes) = (Arc::new(Mailbox::default()), Wakes::default());
@@ -178,7 +208,7 @@ impl Node {
                 wakes.deliver(mailbox, Delivery { slot, part, answer, index, memory, is_admitted, hop });
             }
             Waiter::Peer { node, id, client, .. } => {
-                self.forward_ended(node, client);
+                self.routing.forward_ended(node, client);
                 let outcome = answer.map_or_else(ForwardedReply::Failed, |reply| ForwardedReply::Done(reply, index));
                 wakes.send(node, PeerMessage::ForwardReply { id, outcome });
             }
@@ -200,39 +230,6 @@ impl Node {
         let bytes = Some(request.work.size_bytes()).filter(|bytes| *bytes >= LARGE_BYTES);
         let _memory = bytes.map(|bytes| Arc::new(self.memory.budget.reserve(bytes * WRITE_COPIES)));
         Waiter::Peer { node: from, id, client, shard: request.shard, _memory, hop: Hop::None }
-    }
-
-    fn forward_ended(&self, from: NodeId, client: u64) {
-        let mut forwarded = self.routing.forwarded.lock();
-        if let Some(forwards) = forwarded.get_mut(&(from, client)) {
-            forwards.count -= 1;
-            if forwards.count == 0 {
-                forwarded.remove(&(from, client));
-            }
-        }
-    }
-
-    /// Whether a connection of a peer has requests in flight here.
-    #[must_use]
-    pub(crate) fn forwards_under_way(&self, from: NodeId, client: u64) -> bool {
-        self.routing.forwarded.lock().contains_key(&(from, client))
-    }
-
-    /// Marks the requests of these connections of a peer as abandoned.
-    pub(crate) fn forwards_abandoned(&self, from: NodeId, clients: RangeInclusive<u64>) {
-        let keys = (from, *clients.start())..=(from, *clients.end());
-        self.routing.forwarded.lock().range_mut(keys).for_each(|(_, forwards)| forwards.is_abandoned = true);
-    }
-
-    /// Whether the client behind a waiter is still there.
-    pub(super) fn is_waiting(&self, waiter: &Waiter) -> bool {
-        match waiter {
-            // A call holds its mailbox for as long as it waits.
-            Waiter::Client { mailbox, .. } => !mailbox.is_closed() && Arc::strong_count(mailbox) > 1,
-            Waiter::Peer { node, client, .. } => {
-                self.routing.forwarded.lock().get(&(*node, *client)).is_some_and(|f| !f.is_abandoned)
-            }
-        }
     }
 
     /// Tells a peer that its request waits here, so that it does not give up at the deadline.

@@ -1,8 +1,10 @@
 //! Drives this node's `tenancy::Tenants`: its ticks, its messages, and the quotas that shards and caches enforce.
 
+use crate::link::Peers;
 use crate::{Node, Notice, clock, tasks};
 use cluster::{ClientMessage, Feature, NamespaceId, PeerMessage, QuotaHolder, Resource};
-use node::{Execution, RouteTable};
+use gateway::Gateway;
+use node::{Execution, RouteTable, Shared};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,9 +22,14 @@ const SEND_AT_NS: u64 = 1_000_000;
 /// A quota is logged when its use reaches the first percentage, and again only after it has fallen below the second.
 const WARNING_PERCENT: (u64, u64) = (80, 70);
 
-/// Execution times that are still to be sent, by the node of their clients.
-#[derive(Default)]
-pub(super) struct Unsent(Mutex<BTreeMap<NodeId, Vec<Spent>>>);
+/// Charges execution times to tenants, and exchanges them and the reports of usage with the other nodes.
+pub struct Executions {
+    shared: Arc<Shared>,
+    gateway: Arc<Gateway>,
+    peers: Arc<Peers>,
+    /// Execution times that are still to be sent, by the node of their clients.
+    unsent: Mutex<BTreeMap<NodeId, Vec<Spent>>>,
+}
 
 /// What the task keeps between ticks.
 #[derive(Default)]
@@ -73,14 +80,16 @@ impl Ticker {
     #[inline(never)]
     fn tick(&mut self, node: &Arc<Node>, due: Mono) {
         let (table, now) = (node.shared.table(), clock::now());
-        let peers: Vec<NodeId> = node.others().into_iter().filter(|peer| node.gateway.alive(*peer)).collect();
+        let peers: Vec<NodeId> =
+            node.membership.others().into_iter().filter(|peer| node.gateway.alive(*peer)).collect();
         let (expected_latency, sizes) = (self.expected_latency(node, &peers, now), led_sizes(node, &table));
         let cx = Surroundings { now, peers: &peers, expected_latency, lateness: now.since(due), sizes: &sizes };
+        let executions = &node.admission.executions;
         if let Some(report) = node.gateway.tenants.tick(cx) {
-            node.send_tenancy(None, &Message::Report(report));
+            executions.send(None, &Message::Report(report));
         }
-        let unsent = std::mem::take(&mut *node.admission.unsent_executions.0.lock());
-        unsent.into_iter().for_each(|(peer, spent)| node.send_tenancy(Some(peer), &Message::Spent(spent)));
+        let unsent = std::mem::take(&mut *executions.unsent.lock());
+        unsent.into_iter().for_each(|(peer, spent)| executions.send(Some(peer), &Message::Spent(spent)));
         share_storage(node, &table);
         self.warn(node, &table);
         self.share_cache(node, &table);
@@ -88,7 +97,7 @@ impl Ticker {
 
     /// A forwarded write takes two round trips and up to two syncs. Twice that is allowed.
     fn expected_latency(&mut self, node: &Node, peers: &[NodeId], now: Mono) -> Duration {
-        let healths: Vec<_> = peers.iter().chain([&node.id]).map(|id| node.health(*id, now)).collect();
+        let healths: Vec<_> = peers.iter().chain([&node.id]).map(|id| node.membership.health(*id, now)).collect();
         let sync =
             healths.iter().filter_map(|health| health.health_sample.as_ref()?.sync_us).max().map(Duration::from_micros);
         let round_trip = healths.iter().filter_map(|health| health.round_trip).max();
@@ -101,7 +110,7 @@ impl Ticker {
 
     /// One node logs for the cluster.
     fn warn(&mut self, node: &Node, table: &RouteTable) {
-        let leads = node.runs_jobs_of(stdx::ShardId::SYSTEM);
+        let leads = node.membership.runs_jobs_of(stdx::ShardId::SYSTEM);
         let statuses =
             if leads && !table.map.quotas.is_default() { node.gateway.tenants.quota_statuses() } else { Vec::new() };
         let before = std::mem::take(&mut self.warned);
@@ -153,21 +162,25 @@ fn cache_shares(table: &RouteTable) -> BTreeMap<NamespaceId, CacheShare> {
     table.map.quotas.namespaces.iter().filter_map(share).collect()
 }
 
-impl Node {
+impl Executions {
+    pub(super) fn new(shared: Arc<Shared>, gateway: Arc<Gateway>, peers: Arc<Peers>) -> Executions {
+        Executions { shared, gateway, peers, unsent: Mutex::default() }
+    }
+
     /// Charges the time of a script or long read to its client's tenant, on whichever node that is connected.
-    pub(crate) fn charge_execution(&self, Execution { session, is_script, time }: Execution) {
+    pub(crate) fn charge(&self, Execution { session, is_script, time }: Execution) {
         let spent = Spent { client: session.client, is_script, nanos: u64::try_from(time.as_nanos()).unwrap_or(0) };
-        if session.node == self.id {
+        if session.node == self.shared.node {
             return self.charge_client(spent);
         }
-        let mut unsent = self.admission.unsent_executions.0.lock();
+        let mut unsent = self.unsent.lock();
         let of_peer = unsent.entry(session.node).or_default();
         of_peer.push(spent);
         if of_peer.iter().map(|spent| spent.nanos).sum::<u64>() >= SEND_AT_NS {
             let message = Message::Spent(std::mem::take(of_peer));
             unsent.remove(&session.node);
             drop(unsent);
-            self.send_tenancy(Some(session.node), &message);
+            self.send(Some(session.node), &message);
         }
     }
 
@@ -178,7 +191,7 @@ impl Node {
     }
 
     /// Takes a peer's message.
-    pub(super) fn tenancy_message(self: &Arc<Self>, from: NodeId, message: Message) {
+    pub(super) fn receive(self: &Arc<Self>, from: NodeId, message: Message) {
         match message {
             Message::Report(report) => self.gateway.tenants.receive(from, report, clock::now()),
             Message::Spent(all) => all.into_iter().for_each(|spent| self.charge_client(spent)),
@@ -186,7 +199,7 @@ impl Node {
     }
 
     /// Sends a message to one peer, or to all.
-    fn send_tenancy(&self, to: Option<NodeId>, message: &Message) {
+    fn send(&self, to: Option<NodeId>, message: &Message) {
         if !self.shared.table().map.cluster_version.allows(Feature::Tenants) {
             return;
         }

@@ -1,19 +1,20 @@
 //! Feeds the machine's clock into the cluster time, and reports when the two differ.
 
+use super::membership::Membership;
+use crate::clock;
 use crate::logging::journal;
-use crate::{Node, clock};
 use node::{ClockState, ClockStatus};
 use stdx::Mono;
 
 /// Synchronised clocks differ by milliseconds. One that is off by this much is wrong.
 const SKEW_SECONDS_MAX: f64 = 2.0;
 
-impl Node {
+impl Membership {
     /// Updates the cluster time.
     pub fn compare_clocks(&self, now: Mono) {
         let machine = clock::machine_offset();
         let (before, after) = {
-            let mut liveness = self.membership.liveness.lock();
+            let mut liveness = self.liveness.lock();
             (liveness.clock(), liveness.compare_clocks(now, machine))
         };
         clock::publish(after);
@@ -37,20 +38,12 @@ impl Node {
 
     /// This node's clocks.
     pub fn clock(&self) -> ClockStatus {
-        self.membership.liveness.lock().clock()
+        self.liveness.lock().clock()
     }
 
     /// Describes the machine's clock, if it is wrong.
     pub fn clock_skew(&self) -> Option<String> {
         skew(&self.clock())
-    }
-
-    /// The largest lead over the cluster time among the shards that this node leads, in milliseconds.
-    pub fn shard_time_lead_ms(&self) -> u64 {
-        let table = self.shared.table();
-        let led = table.shards.values().filter(|shard| shard.leader() == Some(self.id));
-        let latest_ms = led.map(|shard| shard.time.read_ms(stdx::WallMs(0), 0)).max();
-        latest_ms.map_or(0, |latest_ms| latest_ms.saturating_sub(clock::wall().0))
     }
 }
 

@@ -3,13 +3,13 @@
 //! Each batch takes two rounds of queries. The first asks the nodes that answered, which also name the log entry of each write. The
 //! second asks the other replicas about those entries, and is repeated for followers that have not applied them yet.
 
-use crate::mailbox::Waiter;
-use crate::trace::{ClockReading, Draft, Exporter, Part, Query, Recorder, Report, Request, Timeline, Trace};
+use super::queries::Calls;
+use crate::trace::{ClockReading, Draft, Exporter, Part, Query, Report, Request, Timeline, Trace, Tracer};
 use crate::{Call, Node, clock, tasks};
 use cluster::Feature;
 use command::Reply;
 use futures_util::future::join_all;
-use node::Milestone;
+use node::Shared;
 use prost::Message as _;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -62,14 +62,26 @@ pub async fn assemble_traces(node: Arc<Node>) {
         let requests = node.tracer.next_batch().await;
         if !requests.is_empty() {
             // The timeouts bound the number of these tasks.
-            tasks::spawn("trace-batch", node.clone().assemble(requests, exporter.clone()));
+            let (node, exporter) = (node.clone(), exporter.clone());
+            tasks::spawn("trace-batch", async move {
+                let assembler = Assembler { tracer: &node.tracer, calls: &node.calls, shared: &node.shared };
+                assembler.assemble(requests, exporter).await;
+            });
         }
     }
 }
 
-impl Node {
-    async fn assemble(self: Arc<Self>, requests: Vec<Request>, exporter: Option<Arc<Exporter>>) {
-        let mut drafts: Vec<Draft> = requests.into_iter().map(|request| Draft::new(request, self.id)).collect();
+/// Completes one batch of requests with the timelines of the nodes that served them.
+struct Assembler<'a> {
+    tracer: &'a Tracer,
+    calls: &'a Calls,
+    shared: &'a Shared,
+}
+
+impl Assembler<'_> {
+    async fn assemble(&self, requests: Vec<Request>, exporter: Option<Arc<Exporter>>) {
+        let mut drafts: Vec<Draft> =
+            requests.into_iter().map(|request| Draft::new(request, self.shared.node)).collect();
         let since = oldest_start(&drafts);
         self.complete(drafts.iter_mut().flat_map(|draft| &mut draft.legs).map(|leg| &mut leg.server).collect(), since)
             .await;
@@ -85,7 +97,7 @@ impl Node {
             self.complete(followers.filter(|follower| follower.is_open).collect(), since).await;
             let (delay, clock) = (delays.next(), ClockReading::now());
             let done = drafts.extract_if(.., |draft| delay.is_none() || draft.is_complete());
-            self.publish_traces(done.map(|draft| draft.finish(self.id, clock)).collect(), exporter.as_deref());
+            self.publish_traces(done.map(|draft| draft.finish(self.shared.node, clock)).collect(), exporter.as_deref());
             let Some(delay) = delay.filter(|_| !drafts.is_empty()) else { return };
             tokio::time::sleep(delay).await;
         }
@@ -110,11 +122,15 @@ impl Node {
         let keys = |part: &&mut Part| {
             let Timeline { shard, forward_id, index, .. } = part.timeline;
             // Times from an earlier round are on this node's clock, and mean nothing to a peer.
-            if node == self.id { part.timeline } else { Timeline { shard, forward_id, index, ..Timeline::default() } }
+            if node == self.shared.node {
+                part.timeline
+            } else {
+                Timeline { shard, forward_id, index, ..Timeline::default() }
+            }
         };
         let (sent, timelines) = (ClockReading::now(), parts.iter().map(keys).collect());
-        let query = Query { node: self.id.0, sent, age_nanos: sent.mono.saturating_sub(since.0), timelines };
-        let report = if node == self.id {
+        let query = Query { node: self.shared.node.0, sent, age_nanos: sent.mono.saturating_sub(since.0), timelines };
+        let report = if node == self.shared.node {
             Some(self.tracer.journal.answer(query, sent))
         } else {
             self.ask_journal(node, query).await
@@ -132,26 +148,12 @@ impl Node {
 
     /// A peer's report, on this node's clock.
     async fn ask_journal(&self, peer: NodeId, query: Query) -> Option<Report> {
-        let is_reachable = self.gateway.alive(peer) && self.peers.is_up(peer);
-        if !is_reachable || !self.shared.table().map.cluster_version.allows(Feature::Observability) {
+        if !self.calls.reaches(peer) || !self.shared.table().map.cluster_version.allows(Feature::Observability) {
             return None;
         }
-        let mut report = self.call_node(peer, &Timelines, &query, QUERY_TIMEOUT).await?;
+        let mut report = self.calls.call_node(peer, &Timelines, &query, QUERY_TIMEOUT).await?;
         report.align(query.sent, clock::now());
         Some(report)
-    }
-
-    /// Answers a peer's query for timelines.
-    pub(super) async fn report_timelines(self: Arc<Self>, _: NodeId, query: Query) -> Report {
-        self.tracer.journal.answer(query, ClockReading::now())
-    }
-
-    /// Records a long read that ran from `start` until now.
-    pub(super) fn trace_long_read(&self, waiter: &mut Waiter, start: Mono) {
-        let (mut recorder, now) = (Recorder::default(), clock::now());
-        waiter.stamp(Milestone::Evaluating(start));
-        waiter.stamp_answered(now, &mut recorder);
-        recorder.flush(&self.tracer.journal, 0, now);
     }
 }
 

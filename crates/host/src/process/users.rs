@@ -13,35 +13,53 @@ use access::{Change, Digest, Users};
 use bytes::Bytes;
 use cluster::{Layout, PeerMessage, Query, Work};
 use command::{Command, Reply};
-use gateway::RequestPath;
+use gateway::{Gateway, RequestPath};
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::watch;
 
 /// The pause between attempts. Without a leader, each attempt also waits as long as any request does.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Asks for [`Node::users_version`].
+/// Asks for [`KnownUsers::version`].
 pub(super) static USERS_VERSION: Json<(), Option<u64>> = Json::new("users-version");
 
 /// A user name cannot contain a space.
 const IMPOSSIBLE_USER: &str = " ";
 
-impl Node {
-    /// Whether this node has a user list of the cluster.
-    pub fn knows_users(&self) -> bool {
-        *self.admission.knows_users.borrow()
+/// Whether this node has a user list of the cluster yet. The Redis ports accept no client before that.
+pub struct KnownUsers {
+    gateway: Arc<Gateway>,
+    are_known: watch::Sender<bool>,
+}
+
+impl KnownUsers {
+    pub(super) fn new(gateway: Arc<Gateway>) -> KnownUsers {
+        KnownUsers { gateway, are_known: watch::Sender::new(false) }
     }
 
-    /// Completes once it has one.
-    pub async fn await_users(&self) {
-        crate::net::wait_until_set(&mut self.admission.knows_users.subscribe()).await;
+    /// Declares the gateway's user list to be one of the cluster.
+    pub fn set_known(&self) {
+        self.are_known.send_replace(true);
+    }
+
+    /// Whether this node has a user list of the cluster.
+    pub fn are_known(&self) -> bool {
+        *self.are_known.borrow()
+    }
+
+    /// Completes once this node has a user list.
+    pub async fn wait_until_known(&self) {
+        crate::net::wait_until_set(&mut self.are_known.subscribe()).await;
     }
 
     /// The version of the user list that this node enforces; `None` while it has none.
-    pub fn users_version(&self) -> Option<u64> {
-        self.knows_users().then(|| self.gateway.users.version())
+    pub fn version(&self) -> Option<u64> {
+        self.are_known().then(|| self.gateway.users.version())
     }
+}
 
+impl Node {
     /// Installs and saves a user list, if it is newer.
     pub(crate) fn adopt_users(&self, users: &Arc<Users>) {
         if self.gateway.adopt_users(users) {
@@ -65,14 +83,14 @@ impl Node {
 
     /// Installs a list that was just committed and sends it to the reachable nodes, which would otherwise learn of it a
     /// moment later. Waits for their answer to a query that follows it.
-    pub async fn spread_users(self: &Arc<Self>, users: &Arc<Users>) {
+    pub async fn spread_users(&self, users: &Arc<Users>) {
         self.adopt_users(users);
         self.peers.send_to_all(&PeerMessage::Users { encoded: users.encode() });
-        self.clone().ask(Query::Barrier, false, self.others(), None).await;
+        self.calls.ask(Query::Barrier, false, self.membership.others(), None).await;
     }
 
     /// Gives the cluster a key for auth tokens, unless it has one. Without a leader it still has none afterwards.
-    pub async fn create_token_key(self: &Arc<Self>) {
+    pub async fn create_token_key(&self) {
         let mut random = [0; 32];
         if !self.gateway.users.get().has_token_key() && platform::fill_secret(&mut random) {
             let words = Change::CreateTokenKey.words(Digest::of(&random).to_string().into(), Vec::new());
@@ -100,9 +118,9 @@ impl Node {
     }
 }
 
-/// Fetches the user list at startup and after a peer was unreachable. Sets `Node::knows_users` once there is a list to enforce.
+/// Fetches the user list at startup and after a peer was unreachable. Calls `KnownUsers::set_known` once there is a list to enforce.
 pub async fn learn_users(node: Arc<Node>) {
-    if !node.knows_users() {
+    if !node.users.are_known() {
         tracing::info!("clients of the Redis ports are served when this node knows the cluster's users");
     }
     loop {
@@ -110,18 +128,18 @@ pub async fn learn_users(node: Arc<Node>) {
             if let Some(users) = fetch_users(&node).await {
                 break Arc::new(users);
             }
-            if node.config.is_gateway() && node.users_version().is_none() && has_users_of_peers(&node).await {
+            if node.config.is_gateway() && node.users.version().is_none() && has_users_of_peers(&node).await {
                 tracing::warn!("the system shard is unavailable; this gateway enforces the users that its peers know");
-                node.admission.knows_users.send_replace(true);
+                node.users.set_known();
             }
             tokio::time::sleep(RETRY_INTERVAL).await;
         };
         node.adopt_users(&users);
         node.gateway.users.trust();
-        if !node.knows_users() {
+        if !node.users.are_known() {
             // Save even the unchanged list of a new cluster, so that the next start can serve without a leader.
             node.save_users();
-            node.admission.knows_users.send_replace(true);
+            node.users.set_known();
         }
         node.membership.peer_unreachable.notified().await;
         // The peer was last reachable an election timeout ago.
@@ -131,8 +149,8 @@ pub async fn learn_users(node: Arc<Node>) {
 
 /// Whether some reachable node enforces a user list, and none a newer one than this node has. Heartbeats bring newer lists, but do not
 /// tell a cluster without passwords from a peer that knows no users either.
-async fn has_users_of_peers(node: &Arc<Node>) -> bool {
-    let versions = node.gather(&USERS_VERSION, &()).await.reports;
+async fn has_users_of_peers(node: &Node) -> bool {
+    let versions = node.calls.gather(&USERS_VERSION, &()).await.reports;
     versions.into_values().flatten().max().is_some_and(|newest| node.gateway.users.version() >= newest)
 }
 

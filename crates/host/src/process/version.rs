@@ -22,8 +22,11 @@ impl Node {
     pub(crate) fn check_peer_version(&self, theirs: &Hello) -> Result<(), LinkError> {
         // A node that applies to join must also support the target of an upgrade in progress.
         let applies = theirs.applies.is_some();
-        let level =
-            if applies { self.directory_status().cluster_version } else { self.shared.table().map.cluster_version };
+        let level = if applies {
+            self.replicas.directory_status().cluster_version
+        } else {
+            self.shared.table().map.cluster_version
+        };
         if theirs.cluster_version_max >= level {
             Ok(())
         } else {
@@ -35,7 +38,7 @@ impl Node {
     pub(crate) fn persist_version(&self, level: ClusterVersion) -> bool {
         let cluster_version_max = self.config.cluster_version_max;
         if level > cluster_version_max {
-            self.fail(StartError::Outdated { level, cluster_version_max }.to_string());
+            self.lifecycle.fail(StartError::Outdated { level, cluster_version_max }.to_string());
             return false;
         }
         // A gateway has no data directory. Its release is checked each time it joins.

@@ -113,7 +113,7 @@ fn watch_disk<D: Disk + Clone>(
         *stall = None;
         tracing::info!(event = "disk-recovered", worker, "the disk responds again");
         inbox.stalled.store(false, Relaxed);
-        if !node.draining() {
+        if !node.lifecycle.draining() {
             side.handle(ConsensusInput::Resume, now, out);
         }
     }
@@ -155,7 +155,7 @@ impl Effects {
                 ConsensusOutput::Send(to, message) => self.wakes.send(to, message),
                 ConsensusOutput::Persist(ticket, set) => self.persist.push((ticket, set)),
                 ConsensusOutput::AdminCommand(command) => node.send_admin_command(&command, &mut self.wakes),
-                ConsensusOutput::Failed(why) => node.fail(why),
+                ConsensusOutput::Failed(why) => node.lifecycle.fail(why),
                 ConsensusOutput::State(event) => {
                     self.observer.output(&event, clock::now);
                     leaders |= matches!(event, StateEvent::Role { .. });

@@ -22,7 +22,7 @@ impl CopyThread {
         platform::lower_thread_priority();
         for (worker, task) in self.queue {
             // No worker would take the result, and the shutdown waits for this thread.
-            if !self.node.is_stopping() {
+            if !self.node.lifecycle.is_stopping() {
                 self.node.workers[worker].state.send(StateInput::Copied(task.run()));
             }
         }

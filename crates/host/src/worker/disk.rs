@@ -90,7 +90,7 @@ impl DiskPool {
         let mut state = self.shared.state.lock();
         add(state.jobs.of(shard));
         if let Err(error) = self.shared.call_thread(state, true) {
-            self.node.fail(format!("no thread can be started to read from the disk: {error}"));
+            self.node.lifecycle.fail(format!("no thread can be started to read from the disk: {error}"));
         }
     }
 }
@@ -128,7 +128,9 @@ impl Shared {
         let mut recorder = Recorder::default();
         while let Some(job) = self.next_job() {
             match job {
-                Job::Miss(running, index) if clock::now() < running.fetch.deadline && !running.node.is_stopping() => {
+                Job::Miss(running, index)
+                    if clock::now() < running.fetch.deadline && !running.node.lifecycle.is_stopping() =>
+                {
                     running.fetch.run(index);
                 }
                 Job::Miss(..) => {}

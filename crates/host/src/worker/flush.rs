@@ -58,7 +58,7 @@ impl<D: Disk> FlushThread<D> {
             if stop {
                 return;
             }
-            self.node.confine_damage();
+            self.node.replicas.confine_damage();
             self.prepare();
             if round.is_multiple_of(ORPHAN_ROUNDS) {
                 self.node.remove_orphans();

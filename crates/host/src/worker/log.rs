@@ -49,7 +49,7 @@ impl<D: Disk> LogThread<D> {
     /// Runs until it is stopped, or until the log cannot be written any more.
     pub fn run(mut self) {
         if let Err(error) = self.write_all() {
-            self.node.fail(format!("the log of worker {} failed: {error}", self.worker));
+            self.node.lifecycle.fail(format!("the log of worker {} failed: {error}", self.worker));
         }
     }
 
@@ -107,7 +107,7 @@ impl<D: Disk> LogThread<D> {
             match self.timed(bytes, |writer| writer.append(&set)) {
                 Ok(()) => return self.sync(bytes).map(|()| self.record_sync(&set, start)),
                 Err(LogError::Full) => {
-                    if self.node.is_stopping() {
+                    if self.node.lifecycle.is_stopping() {
                         return Err(LogError::Full);
                     }
                     self.set_full(full, true);

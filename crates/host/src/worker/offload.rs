@@ -40,7 +40,7 @@ impl OffloadThread {
 /// Runs an offloaded shard for one time slice, and returns it to its worker.
 pub(super) fn run_offload(node: &Node, worker: usize, offload: Offload<Waiter>, recorder: &mut Recorder) {
     // No worker would take it back, and the shutdown waits for this thread.
-    if node.is_stopping() {
+    if node.lifecycle.is_stopping() {
         return;
     }
     let mut returned = offload.run(|| {
@@ -50,6 +50,6 @@ pub(super) fn run_offload(node: &Node, worker: usize, offload: Offload<Waiter>, 
     });
     recorder.flush(&node.tracer.journal, worker, clock::now());
     // Before the replies, so that a client's next request meets the charge.
-    returned.executions.drain(..).for_each(|execution| node.charge_execution(execution));
+    returned.executions.drain(..).for_each(|execution| node.admission.executions.charge(execution));
     node.workers[worker].state.send(StateInput::Returned(returned));
 }

@@ -158,16 +158,16 @@ impl Effects {
                     self.hurry |= !input.can_wait();
                     self.consensus.push(input);
                 }
-                StateOutput::Changed(changes) => node.changed(&changes, &mut self.wakes),
+                StateOutput::Changed(changes) => node.relay.keys_changed(&changes, &mut self.wakes),
                 StateOutput::PublishHere(publication) => {
                     node.gateway.publish(&publication, clock::now());
                 }
                 StateOutput::Publish(publication) => {
                     node.gateway.publish(&publication, clock::now());
-                    node.publish_to_peers(vec![publication]);
+                    node.relay.publish_to_peers(vec![publication]);
                 }
                 StateOutput::SendControl(shard, control) => node.send_to_leader(shard, control, &mut self.wakes),
-                StateOutput::Compared(shard, how) => node.record_comparison(shard, how),
+                StateOutput::Compared(shard, how) => node.replicas.record_comparison(shard, how),
                 StateOutput::Send(to, message) => self.wakes.send(to, message),
                 // Should those threads have panicked, the process ends.
                 StateOutput::Copy(task) => drop(helpers.copies.send((worker, task))),
@@ -182,9 +182,9 @@ impl Effects {
                 }
                 StateOutput::MapChanged(map) => node.adopt_map(&map),
                 StateOutput::UsersChanged(users) => node.adopt_users(&users),
-                StateOutput::Quarantined(shard, why) => node.quarantine(shard, why),
-                StateOutput::Failed(why) => node.fail(why),
-                StateOutput::Restored(shard) => node.rebuilt(shard),
+                StateOutput::Quarantined(shard, why) => node.replicas.quarantine(shard, why),
+                StateOutput::Failed(why) => node.lifecycle.fail(why),
+                StateOutput::Restored(shard) => node.replicas.rebuilt(shard),
                 StateOutput::Released(shard) => node.release(shard),
             }
         }

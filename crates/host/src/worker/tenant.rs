@@ -27,7 +27,11 @@ impl BatchTimer {
         let mean = Duration::from_nanos(cpu_time::spent_ns(began, clock::now()) / self.0.len().max(1) as u64);
         if mean >= SLOW {
             for run in self.0.chunk_by(SessionId::eq) {
-                node.charge_execution(Execution { session: run[0], is_script: false, time: mean * run.len() as u32 });
+                node.admission.executions.charge(Execution {
+                    session: run[0],
+                    is_script: false,
+                    time: mean * run.len() as u32,
+                });
             }
         }
     }

@@ -116,7 +116,7 @@ pub async fn log_in(
         (None, Some(certificate)) => Credentials::Certificate(certificate.clone()),
         (None, None) => return Ok(None),
     };
-    if !node.knows_users() {
+    if !node.users.are_known() {
         return Err(Error::unavailable("This node does not know the cluster's users yet"));
     }
     // Taken first: a password that changes during the check must not stay valid.

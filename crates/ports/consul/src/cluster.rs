@@ -18,7 +18,7 @@ pub fn describe(call: &Call<'_>) -> Response {
             id: *id,
             host: host?.to_string().trim_matches(['[', ']']).to_owned(),
             port: port?,
-            is_alive: *id == node.id.0 || node.alive(NodeId(*id)),
+            is_alive: *id == node.id.0 || node.membership.alive(NodeId(*id)),
             is_replica: replicas.is_some_and(|replicas| replicas.contains(id)),
         })
     });

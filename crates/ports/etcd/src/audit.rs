@@ -66,7 +66,7 @@ impl Call {
     /// Records the login of a namespace's own user.
     pub fn audit_login(&self, name: &str, outcome: Outcome) {
         let actor = self.permit.actor_as(&Caller::NamespaceUser { name: name.to_owned(), revision: 0 });
-        self.api.node.audit(Event::login(actor, outcome).in_namespace(&self.api.namespace()));
+        self.api.node.audit.record(Event::login(actor, outcome).in_namespace(&self.api.namespace()));
     }
 
     /// Runs an admin command after its record is written. The caller has been authorised.
@@ -75,7 +75,7 @@ impl Call {
         subjects: Vec<Bytes>,
         command: impl Future<Output = Result<T, Status>>,
     ) -> Result<T, Status> {
-        let pending = self.api.node.audit_command(self.permit.event(Category::Admin, subjects)).await;
+        let pending = self.api.node.audit.begin_command(self.permit.event(Category::Admin, subjects)).await;
         let pending = pending.map_err(|error| (ERRORS.of_refusal)(Refusal::Unaudited(error)))?;
         let result = command.await;
         pending.finish(ERRORS.outcome_of(&result));

@@ -183,7 +183,7 @@ impl Api {
         }
         let bytes = work.size_bytes();
         let _memory = if bytes >= LARGE_BYTES { Some(self.admit(bytes)?) } else { None };
-        if node.is_refusing() {
+        if node.lifecycle.is_refusing() {
             return Err(Fault::ShuttingDown);
         }
         // The clock is read after the request arrived, so a lease that holds at this time covers it.

@@ -57,7 +57,7 @@ pub fn login_status(error: LoginError, refusal: Error) -> Status {
 
 /// Checks that this node can serve cluster users.
 pub fn check_cluster_users(node: &Node) -> Result<(), Status> {
-    if !node.knows_users() {
+    if !node.users.are_known() {
         return Err(Status::unavailable("Polder: this node does not know the cluster's users yet"));
     }
     let too_early = "Polder: cluster users need cluster version 17 on the etcd port; see `polder cluster upgrade`";

@@ -74,7 +74,7 @@ pub async fn member_remove(call: Call, request: MemberRemoveRequest) -> Result<M
     let outcome =
         |result: &AdminOutcome| if matches!(result, Ok(Ok(()))) { Outcome::Success } else { Outcome::Failure };
     let command = AdminCommand::RemoveNode { node: request.id };
-    match node.audit_change(event, node.run_admin_command(&command), outcome).await {
+    match node.audit.record_change(event, node.run_admin_command(&command), outcome).await {
         Ok(Ok(())) => Ok(MemberRemoveResponse { header: None, members: members(&call) }),
         Ok(Err(refused)) => Err(Status::failed_precondition(format!("Polder: {}", refused.why))),
         Err(fault) => Err(status::of_fault(&fault)),

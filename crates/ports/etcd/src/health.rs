@@ -45,7 +45,7 @@ impl Headed for ListResponse {}
 /// A node that is shutting down reports that early, so that clients move before it refuses them.
 fn status(call: &Call, service: &str) -> i32 {
     match service {
-        "" if call.api.node.draining() => NOT_SERVING,
+        "" if call.api.node.lifecycle.draining() => NOT_SERVING,
         "" => SERVING,
         _ => SERVICE_UNKNOWN,
     }
@@ -71,7 +71,7 @@ pub async fn watch(call: Call, mut requests: Requests<CheckRequest>) -> Result<A
             if sent != Some(status) {
                 return Ok(Some((CheckResponse { status }, (call, service, Some(status)))));
             }
-            if call.api.node.is_refusing() {
+            if call.api.node.lifecycle.is_refusing() {
                 return Err(of(Error::Stopped));
             }
             tokio::time::sleep(POLL_INTERVAL).await;

@@ -95,7 +95,7 @@ impl Check {
             {
                 Err(of(Error::Corrupt))
             }
-            Check::LocalRead if api.replica().is_none() || api.node.is_refusing() => Ok(()),
+            Check::LocalRead if api.replica().is_none() || api.node.lifecycle.is_refusing() => Ok(()),
             Check::SerializableRead | Check::LocalRead => reads(api, Consistency::Eventual).await,
             Check::LinearizableRead => reads(api, Consistency::Linearizable).await,
             // etcd's learners refuse most requests. A node without a replica serves them all.

@@ -57,7 +57,7 @@ fn full_members(call: &Call) -> Option<Vec<u64>> {
     let table = node.shared.table();
     let record = table.map.shards.get(&call.api.shard(&table)?.id.0)?;
     let voters = if record.from.is_empty() { &record.replicas } else { &record.from };
-    let is_full = |id: &u64| node.health(NodeId(*id), now).eligibility.0 == Eligibility::Full;
+    let is_full = |id: &u64| node.membership.health(NodeId(*id), now).eligibility.0 == Eligibility::Full;
     let full: Vec<u64> = voters.iter().copied().filter(is_full).collect();
     (2 * full.len() >= voters.len()).then_some(full)
 }

@@ -105,7 +105,7 @@ fn node(node: &Node, metrics: &mut Registry) {
     let member = |peer: u64| format!("{peer:x}");
     let mut trips = metrics.histograms("etcd_network_peer_round_trip_time_seconds", "Round trips to each peer.");
     for peer in peers.keys() {
-        if let Some(times) = node.health(*peer, clock::now()).all_round_trips {
+        if let Some(times) = node.membership.health(*peer, clock::now()).all_round_trips {
             trips.set(&[("To", &member(peer.0))], &times);
         }
     }

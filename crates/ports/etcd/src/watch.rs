@@ -92,7 +92,7 @@ pub async fn serve(api: Arc<Api>) {
 
 /// Delivers the namespace's events to the watchers for as long as the node serves. Without watchers nothing is read.
 async fn tail(api: Arc<Api>) {
-    while !api.node.is_refusing() {
+    while !api.node.lifecycle.is_refusing() {
         if let Err(status) = follow(&api).await {
             tracing::debug!(%status, "events of an etcd namespace could not be read");
             tokio::time::sleep(RETRY).await;
@@ -122,7 +122,7 @@ async fn supervise(api: &Api) {
     let interval = api.node.config.etcd.watch_progress_interval;
     let mut progress_at = clock::now() + interval;
     let (mut had_leader, mut exists) = (true, true);
-    while exists && !api.node.is_stopping() {
+    while exists && !api.node.lifecycle.is_stopping() {
         tokio::time::sleep(POLL_INTERVAL.min(progress_at.since(clock::now()))).await;
         exists = api.exists();
         let (has_leader, is_progress_due) = (api.has_leader(), clock::now() >= progress_at);
@@ -134,7 +134,7 @@ async fn supervise(api: &Api) {
         }
         let Some(hub) = api.watching.hub.get() else { continue };
         let mut woken = Vec::new();
-        if !exists || api.node.is_refusing() || (had_leader && !has_leader) {
+        if !exists || api.node.lifecycle.is_refusing() || (had_leader && !has_leader) {
             hub.lock().everybody(&mut woken);
         }
         had_leader = has_leader;
@@ -349,7 +349,7 @@ impl WatchStream {
 
     /// Why the stream ends, if it does.
     fn end(&self) -> Option<Status> {
-        if self.call.api.node.is_refusing() {
+        if self.call.api.node.lifecycle.is_refusing() {
             return Some(of(Error::Stopped));
         }
         if !self.call.api.exists() {

@@ -47,7 +47,7 @@ pub fn start(node: &Arc<Node>, mut routes: Routes, public: fn(Router) -> Router,
     let app = v1::mount(app, public, Guard::new(&node.config), v1::Backend::Running(node.clone(), routes));
     let app = app.layer(middleware::from_fn_with_state(node.clone(), admission::observe));
     let limit = node.config.limits.max_http_clients;
-    node.spawn_essential("admin-port", connections::accept(app, listener, limit, Some(node.clone())));
+    node.lifecycle.spawn_essential("admin-port", connections::accept(app, listener, limit, Some(node.clone())));
 }
 
 /// Serves while a node waits for its peers.

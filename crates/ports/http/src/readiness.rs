@@ -70,7 +70,7 @@ fn is_followed(map: &ClusterMap, name: &str) -> bool {
 
 /// Why a write through this node would fail. An idle leader does not notice the loss of its majority, so replicas are counted too.
 fn obstacle(node: &Node, table: &RouteTable, shard: &ShardHandle) -> Option<&'static str> {
-    let reaches = |id: NodeId| id == node.id || node.alive(id);
+    let reaches = |id: NodeId| id == node.id || node.membership.alive(id);
     let is_majority = |ids: &[u64]| 2 * ids.iter().filter(|id| reaches(NodeId(**id))).count() > ids.len();
     let record = table.map.shards.get(&shard.id.0);
     if !record.is_some_and(|record| is_majority(&record.replicas) || is_majority(&record.from)) {

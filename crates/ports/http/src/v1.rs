@@ -181,7 +181,7 @@ async fn execute(node: &Arc<Node>, routes: &Routes, request: Arc<admin::Request>
             }
             let work = async {
                 let parent = TraceContext::from_headers(head.headers());
-                node.trace_change(parent.map(|parent| u128::from_be_bytes(parent.trace_id)));
+                node.audit.trace_change(parent.map(|parent| u128::from_be_bytes(parent.trace_id)));
                 handler(request.clone()).await
             };
             recording::recorded(node, caller, (*operation, name), body, work, recording::outcome_of).await

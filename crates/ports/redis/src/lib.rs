@@ -46,7 +46,7 @@ const REVOKED: Reply = Reply::error("DENIED the client certificate is revoked");
 /// Accepts the connections of one port until the task is dropped.
 pub async fn listen(node: Arc<Node>, exports: Arc<Exports>, listener: Listener, port: Port) {
     // Until the users are known, nothing can be authorised: clients wait in the backlog.
-    node.await_users().await;
+    node.users.wait_until_known().await;
     listener.serve(Listener::UNLIMITED, |stream| accept(node.clone(), exports.clone(), stream, port)).await;
 }
 
@@ -71,7 +71,7 @@ async fn accept(node: Arc<Node>, exports: Arc<Exports>, stream: Stream, port: Po
     let handle = Box::new(MailboxHandle(mailbox.clone()));
     match node.gateway.clients.connect(from.to_string(), here, clock::now(), handle) {
         Ok(client) => {
-            if node.is_refusing() {
+            if node.lifecycle.is_refusing() {
                 // A shutdown has told the other connections to drain before this one was registered.
                 node.gateway.clients.drain_all();
             }

@@ -140,7 +140,9 @@ fn render(plan: &Plan) -> String {
             None => format!("the regions of namespace {name}"),
         };
         let (able, missing) = (counted(*able, "node"), wanted.saturating_sub(*able));
-        lines.push(format!("{able} in {place} can hold replicas, and it needs {wanted}: start or add {missing} more there."));
+        lines.push(format!(
+            "{able} in {place} can hold replicas, and it needs {wanted}: start or add {missing} more there."
+        ));
     }
     if let Some((able, wanted)) = plan.shortage {
         let (able, missing) = (counted(able, "node"), wanted.saturating_sub(able));

@@ -55,7 +55,7 @@ async fn tend_log((): ()) {
 }
 
 async fn keep_saving(diagnostics: Arc<Diagnostics>, save: fn(&Diagnostics) -> u64) {
-    while !diagnostics.node.is_stopping() {
+    while !diagnostics.node.lifecycle.is_stopping() {
         let saver = diagnostics.clone();
         let bytes = tasks::blocking(move || save(&saver)).await;
         tokio::time::sleep(INTERVAL.max(Duration::from_secs(bytes) / BYTES_PER_SECOND_MAX)).await;
@@ -106,7 +106,7 @@ impl Diagnostics {
         let [ledger, differences] = &mut *self.alert_state.lock();
         let digest = self.alerts.alerter.lock().ledger().digest();
         let differing: Vec<(u32, String)> =
-            self.node.differences().into_iter().map(|(shard, how)| (shard.0, how)).collect();
+            self.node.replicas.differences().into_iter().map(|(shard, how)| (shard.0, how)).collect();
         let revision = BuildHasherDefault::<DefaultHasher>::default().hash_one(&differing);
         self.save_changed(SideFile::ALERTS, ledger, digest, || self.alerts.alerter.lock().ledger().clone())
             + self.save_changed(SideFile::DIFFERENCES, differences, revision, || differing)

@@ -54,7 +54,7 @@ struct ClusterNames {
 impl ClusterNames {
     /// Asks all nodes. `replaced` is left out.
     async fn gather(node: &Arc<Node>, replaced: Option<u64>) -> ClusterNames {
-        let reports = node.gather(&CALL, &()).await.reports.into_iter();
+        let reports = node.calls.gather(&CALL, &()).await.reports.into_iter();
         let certified = reports.filter_map(|(id, names)| Some((id.0, names?))).collect();
         ClusterNames::new(&node.shared.table().map, certified, replaced)
     }

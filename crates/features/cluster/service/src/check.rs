@@ -30,7 +30,7 @@ pub async fn begin(node: &Arc<Node>) -> Result<(), Error> {
         let why = format!("consistency checks need cluster version {}", Feature::Comparing as u32);
         return Err(Error::new(ErrorCode::UpgradeRequired, why));
     }
-    node.audit_start().await.map_err(|why| Error::new(ErrorCode::Unavailable, why.to_string()))?;
+    node.audit.record_start().await.map_err(|why| Error::new(ErrorCode::Unavailable, why.to_string()))?;
     comparison::begin(node).await;
     let shards: Vec<_> = node.shared.table().serving().map(|shard| shard.id).collect();
     let ask = |shard| async move {
@@ -67,7 +67,7 @@ pub fn report(node: &Node) -> BTreeMap<u32, Report> {
 
 /// Asks all reachable nodes.
 pub async fn progress(node: &Arc<Node>) -> Comparison {
-    let (gathered, sites) = tokio::join!(node.gather(&CALL, &()), comparison::progress(node));
+    let (gathered, sites) = tokio::join!(node.calls.gather(&CALL, &()), comparison::progress(node));
     let reports = gathered.reports;
     let table = node.shared.table();
     let shards = table.serving().filter_map(|shard| {

@@ -43,7 +43,7 @@ pub fn report(node: &Node) -> Report {
         table.shards.values().filter(|shard| has(shard)).map(|shard| shard.id.0).collect()
     };
     Report {
-        quarantined: node.quarantined().keys().map(|shard| shard.0).collect(),
+        quarantined: node.replicas.quarantined().keys().map(|shard| shard.0).collect(),
         incomplete: those(&|shard| shard.is_quarantined()),
         unreadable: those(&|shard| shard.local.as_ref().is_some_and(|local| local.replica.damage().is_some())),
         short_of_space: those(&|shard| shard.local.as_ref().is_some_and(|local| local.replica.lacks_space())),
@@ -54,7 +54,7 @@ pub fn report(node: &Node) -> Report {
 
 /// Asks all reachable nodes.
 pub async fn damaged_shards(node: &Arc<Node>) -> Vec<DamagedShard> {
-    let reports = node.gather(&CALL, &()).await.reports;
+    let reports = node.calls.gather(&CALL, &()).await.reports;
     let map = node.shared.table().map.clone();
     map.shards.keys().filter_map(|shard| assess(&map, *shard, &reports)).collect()
 }

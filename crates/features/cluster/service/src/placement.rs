@@ -25,7 +25,7 @@ async fn leader_cluster_view(node: &Node) -> Option<ClusterView> {
 
 /// The leader's view, or else this node's.
 pub async fn cluster_view(node: &Node) -> ClusterView {
-    leader_cluster_view(node).await.unwrap_or_else(|| node.cluster_view(clock::now()))
+    leader_cluster_view(node).await.unwrap_or_else(|| node.membership.cluster_view(clock::now()))
 }
 
 /// What moves and why. It is computed here, with the map, cluster view and rules that the system shard's leader uses.

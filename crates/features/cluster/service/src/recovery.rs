@@ -20,7 +20,7 @@ pub fn logs(node: &Node) -> Logs {
 /// The replicas of these shards make themselves the only voters, unless they find a leader.
 pub async fn force_leaders(node: &Node, shards: BTreeSet<u32>) {
     // Recovery must be possible without a majority. The record then stays queued until there is a leader.
-    let _ = node.audit_start().await;
+    let _ = node.audit.record_start().await;
     let table = node.shared.table();
     for shard in shards.into_iter().map(ShardId).filter(|shard| table.shards.contains_key(shard)) {
         tracing::warn!(event = "leader-forced", %shard, "an operator makes this shard continue without its majority; writes may be lost");

@@ -5,7 +5,7 @@ use host::bootstrap::{Offer, SHARED_SETTINGS};
 use std::sync::Arc;
 
 pub(super) fn start(backups: &Arc<Backups>) {
-    backups.node.serve_call(backups, &SHARED_SETTINGS, async |backups, _, ()| offer(&backups));
+    backups.node.calls.serve_call(backups, &SHARED_SETTINGS, async |backups, _, ()| offer(&backups));
 }
 
 fn offer(backups: &Backups) -> Offer {

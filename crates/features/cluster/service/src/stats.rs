@@ -54,7 +54,7 @@ fn count_keys(shard: &ShardHandle) -> Option<u64> {
 
 /// Combines the reports of all nodes.
 pub async fn gather(node: &Arc<Node>, scope: &Scope) -> ClusterStats {
-    let Gathered { reports, missing } = node.gather(&CALL, &()).await;
+    let Gathered { reports, missing } = node.calls.gather(&CALL, &()).await;
     let mut replicas: Vec<_> = reports.values().flat_map(|report| &report.node.replicas).collect();
     replicas.sort_by_key(|replica| replica.applied);
     // The last entry of a shard wins, which is that of its most up-to-date replica.

@@ -14,7 +14,7 @@ pub fn status(node: &Node) -> Status {
     let now = clock::now();
     let standby = map.standby().map(|_| STANDBY.to_owned());
     let nodes = map.nodes.iter().map(|(id, n)| {
-        let evidence = node.evidence(NodeId(*id), now);
+        let evidence = node.membership.evidence(NodeId(*id), now);
         NodeStatus {
             id: *id,
             role: n.role.name().to_owned(),
@@ -25,7 +25,7 @@ pub fn status(node: &Node) -> Status {
             peer: n.peer.clone(),
             zone: n.zone.clone(),
             region: n.region.clone(),
-            alive: Some(node.alive(NodeId(*id))),
+            alive: Some(node.membership.alive(NodeId(*id))),
             state: NodeState::of(&evidence).name().to_owned(),
             evidence: evidence.into_iter().map(describe).collect(),
             link_error: node.peers.link_error(NodeId(*id)),
@@ -56,7 +56,7 @@ pub fn status(node: &Node) -> Status {
         knows: node.config.cluster_version_max.0,
         ready: unready.is_empty(),
         unready,
-        differences: node.differences().into_iter().map(|(shard, how)| format!("{shard}: {how}")).collect(),
+        differences: node.replicas.differences().into_iter().map(|(shard, how)| format!("{shard}: {how}")).collect(),
         warnings: redundancy::warning(map).into_iter().chain(standby).chain(port_errors).collect(),
         nodes: nodes.collect(),
         shards: shards.collect(),

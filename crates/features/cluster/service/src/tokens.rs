@@ -33,7 +33,9 @@ pub async fn create(node: &Node, request: &CreateToken) -> Result<JoinToken, Tok
         let invite = |ca| AdminCommand::InviteGateways { digest: token.digest(), ttl_ms: request.ttl_ms, ca };
         return register(node, &token, invite).await;
     }
-    let runs = |id: &u64| *id == node.id.0 || (node.others().contains(&NodeId(*id)) && node.alive(NodeId(*id)));
+    let runs = |id: &u64| {
+        *id == node.id.0 || (node.membership.others().contains(&NodeId(*id)) && node.membership.alive(NodeId(*id)))
+    };
     if let Some(id) = request.node.filter(runs) {
         let why = format!("node {id} exists, and is running: stop it to replace it; a new node needs another ID");
         return Err(local(ErrorCode::Conflict, &why));

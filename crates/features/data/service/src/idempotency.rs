@@ -62,7 +62,8 @@ pub async fn report_usage(node: Arc<Node>, layers: Layers) {
             match usage.refresh(&keyspace).await {
                 Ok(()) if was_empty && usage.bytes().is_empty() => {}
                 Ok(()) => {
-                    was_empty = node.gather(&USAGE, usage.bytes()).await.missing.is_empty() && usage.bytes().is_empty()
+                    was_empty =
+                        node.calls.gather(&USAGE, usage.bytes()).await.missing.is_empty() && usage.bytes().is_empty()
                 }
                 Err(error) => tracing::debug!(%error, "the idempotency records could not be measured"),
             }

@@ -44,7 +44,7 @@ pub fn start(node: &Arc<Node>, etcd: &Etcd, layers: &Layers, routes: &mut Routes
     tasks::spawn_job("idempotency-keys", layers, idempotency::sweep);
     let both = (node.clone(), layers.clone());
     tasks::spawn_job("idempotency-usage", &both, |(node, layers)| idempotency::report_usage(node, layers));
-    node.serve_call(node, &idempotency::USAGE, async |node, _, sizes| {
+    node.calls.serve_call(node, &idempotency::USAGE, async |node, _, sizes| {
         node.gateway.tenants.set_record_sizes(sizes, host::clock::now());
     });
     let data = Data { node: node.clone(), etcd: etcd.clone(), layers: layers.clone(), capacity: Default::default() };

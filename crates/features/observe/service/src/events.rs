@@ -24,7 +24,7 @@ pub async fn query(node: &Arc<Node>, query: &EventQuery) -> Result<EventPage, Er
         let why = format!("`limit` is at most {EVENTS_MAX}, and `kinds` has at most {KINDS_MAX} items");
         return Err(invalid(why));
     }
-    let Gathered { reports, missing } = node.gather(&EVENTS, query).await;
+    let Gathered { reports, missing } = node.calls.gather(&EVENTS, query).await;
     let mut events: Vec<Event> = reports.into_values().flatten().collect();
     events.sort_by_key(|event| std::cmp::Reverse((event.time_ms, event.node, event.seq)));
     events.truncate(limit(query));
@@ -50,9 +50,9 @@ pub async fn log_levels(node: &Arc<Node>, change: Option<SetLogLevel>) -> Result
         return Err(invalid("a temporary level lasts at least a second"));
     }
     if change.is_some() {
-        node.audit_start().await.map_err(|why| Error::new(ErrorCode::Unavailable, why.to_string()))?;
+        node.audit.record_start().await.map_err(|why| Error::new(ErrorCode::Unavailable, why.to_string()))?;
     }
-    let Gathered { reports, missing } = node.gather(&LOG_LEVEL, &change).await;
+    let Gathered { reports, missing } = node.calls.gather(&LOG_LEVEL, &change).await;
     if let Some(id) = only.filter(|id| missing.contains(id)) {
         return Err(Error::new(ErrorCode::Unavailable, format!("node {id} does not answer")));
     }

@@ -71,7 +71,7 @@ pub fn report(node: &Node) -> Report {
 /// The hot spots of the cluster, as the caller may see them.
 pub async fn list(node: &Arc<Node>, request: &Request) -> Hot {
     let (Request { caller, head, .. }, scope) = (request, request.scope());
-    let Gathered { reports, missing } = node.gather(&CALL, &()).await;
+    let Gathered { reports, missing } = node.calls.gather(&CALL, &()).await;
     let (shards, keys, cross_shard, contended): (Vec<_>, Vec<_>, Vec<_>, Vec<_>) = reports
         .into_values()
         .map(|report| (report.shards, report.keys, report.cross_shard, report.contended))

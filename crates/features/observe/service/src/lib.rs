@@ -35,10 +35,10 @@ impl Observer {
 pub fn start(node: &Arc<Node>, routes: &mut Routes) -> Arc<Observer> {
     let observer = Arc::new(Observer { node: node.clone(), history: History::start(node) });
     node.meters.collectors.lock().push(Arc::<Observer>::downgrade(&observer));
-    node.serve_call(node, &hot::CALL, async |node, _, ()| hot::report(&node));
-    node.serve_call(node, &events::EVENTS, async |node, _, query| events::own(&node, &query));
-    node.serve_call(node, &events::LOG_LEVEL, async |node, _, change| events::own_log_level(&node, change));
-    node.serve_call(node, &traces::SLOW, async |node, _, ()| node.tracer.slow_list.requests());
+    node.calls.serve_call(node, &hot::CALL, async |node, _, ()| hot::report(&node));
+    node.calls.serve_call(node, &events::EVENTS, async |node, _, query| events::own(&node, &query));
+    node.calls.serve_call(node, &events::LOG_LEVEL, async |node, _, change| events::own_log_level(&node, change));
+    node.calls.serve_call(node, &traces::SLOW, async |node, _, ()| node.tracer.slow_list.requests());
 
     let mut add = routes.with(node);
     add.json(QueryHistory, async |node, request| history::query(&node, request.parse()?).await);

@@ -13,7 +13,7 @@ pub static SLOW: Json<(), Vec<SlowRequest>> = Json::new("slow-requests");
 const REQUESTS_MAX: usize = 1_000;
 
 pub async fn slow_requests(node: &Arc<Node>, scope: &Scope) -> SlowRequests {
-    let gathered = node.gather(&SLOW, &()).await;
+    let gathered = node.calls.gather(&SLOW, &()).await;
     let mut requests: Vec<SlowRequest> = gathered.reports.into_values().flatten().collect();
     let map = node.shared.table().map.clone();
     requests.retain(|request| scope.has_record(&map, &request.namespace, stdx::WallMs(request.time_ms)));

@@ -20,7 +20,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 pub(super) fn start(node: &Arc<Node>, layers: &Layers) {
     tasks::spawn_job("standby", &(node.clone(), layers.clone()), async |(node, layers)| {
         let cluster = LiveCluster(node.clone(), layers);
-        node.while_leader(job_shard, || tend(&cluster)).await;
+        node.membership.while_leader(job_shard, || tend(&cluster)).await;
     });
 }
 

@@ -4,13 +4,22 @@ use api::{DataKeyStatus, EncryptionStatus, Error, ErrorCode, Finding, RotateKeys
 use encryption::{KeyError, KeyId, StoredRing};
 use host::admin::handlers::invalid;
 use host::keys::RotationError;
-use host::{Node, tasks};
+use host::{Node, WorkerInbox, tasks};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use telemetry::Registry;
 
+/// Adds the workers' logs to the bytes that need each data key.
+fn with_logs(mut total: BTreeMap<KeyId, u64>, workers: &[WorkerInbox]) -> BTreeMap<KeyId, u64> {
+    for (key, bytes) in workers.iter().flat_map(|worker| worker.log_bytes_by_key.lock().clone()) {
+        *total.entry(key).or_default() += bytes;
+    }
+    total
+}
+
 /// This node's keys.
 pub fn status(node: &Node) -> EncryptionStatus {
-    let (ring, bytes) = (node.keys.ring(), node.bytes_by_key());
+    let (ring, bytes) = (node.keys.ring(), with_logs(node.store.engine().bytes_by_key(), &node.workers));
     let bytes_of = |id| bytes.get(&id).copied().unwrap_or(0);
     let keys = ring.iter().flat_map(StoredRing::keys);
     let data_keys: Vec<_> =

@@ -27,7 +27,7 @@ type Signed = Option<Result<String, String>>;
 type Failure = Box<dyn Error + Send + Sync>;
 
 pub(super) fn start(node: &Arc<Node>) {
-    node.serve_call(node, &RENEWAL, |node, _, certificate| blocking(move || sign_renewal(&node, &certificate)));
+    node.calls.serve_call(node, &RENEWAL, |node, _, certificate| blocking(move || sign_renewal(&node, &certificate)));
     tasks::spawn_job("certificate-renewal", node, renew_certificate);
 }
 
@@ -74,11 +74,11 @@ async fn renew(node: &Arc<Node>, path: &Path, credentials: &Credentials) -> Resu
 
 /// Asks this node, and then one other after the other, so that only one certificate is issued.
 async fn request_renewal(node: &Arc<Node>, certificate: Vec<u8>) -> Result<String, Failure> {
-    let mut signed = node.call_node(node.id, &RENEWAL, &certificate, SIGNING_TIMEOUT).await.flatten();
+    let mut signed = node.calls.call_node(node.id, &RENEWAL, &certificate, SIGNING_TIMEOUT).await.flatten();
     let asks_peers = node.shared.table().map.cluster_version.allows(Feature::Resilience);
-    for peer in node.others() {
-        if asks_peers && !matches!(signed, Some(Ok(_))) && node.alive(peer) {
-            signed = node.call_node(peer, &RENEWAL, &certificate, SIGNING_TIMEOUT).await.flatten().or(signed);
+    for peer in node.membership.others() {
+        if asks_peers && !matches!(signed, Some(Ok(_))) && node.membership.alive(peer) {
+            signed = node.calls.call_node(peer, &RENEWAL, &certificate, SIGNING_TIMEOUT).await.flatten().or(signed);
         }
     }
     Ok(signed.ok_or("no reachable node has the CA's key (tls.ca_key); run `polder cert renew`")??)
@@ -108,6 +108,6 @@ fn sign_successor(node: &Node, ca: &Path, key: &Path, certificate: &[u8]) -> Res
     }
     let (hosts, serial) = (new.certificate.hosts.join(","), new.certificate.serial);
     let detail = format!("serial {serial} succeeds {} for {hosts}", old.certificate.serial);
-    node.audit(system_event("renew-certificate").with_detail(&detail));
+    node.audit.record(system_event("renew-certificate").with_detail(&detail));
     Ok(text)
 }

@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 /// Starts the feature, and registers what it adds to the admin port. Needs the runtime's context.
 pub fn start(node: &Arc<Node>, layers: &Layers, routes: &mut Routes) -> Arc<Meter> {
-    node.serve_call(node, &inventory::CALL, |node, _, ()| tasks::blocking(move || inventory::take(&node)));
+    node.calls.serve_call(node, &inventory::CALL, |node, _, ()| tasks::blocking(move || inventory::take(&node)));
 
     let mut add = routes.with(node);
     add.json(ListQuotas, async |node, request| Ok(quotas::list_within(&node, &request.scope())));

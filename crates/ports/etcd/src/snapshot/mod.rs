@@ -53,7 +53,7 @@ pub async fn snapshot(call: Call, _: Requests<SnapshotRequest>) -> Result<Answer
     let wanted = Arc::new(());
     let call_alive = Arc::downgrade(&wanted);
     let build = move || {
-        let is_wanted = || call_alive.strong_count() > 0 && !api.node.is_refusing();
+        let is_wanted = || call_alive.strong_count() > 0 && !api.node.lifecycle.is_refusing();
         let dir = spool::SpoolDir::of(&api.node.config);
         let mut built = file::build(&source, &dir, &is_wanted);
         for _ in 0..OVERTAKEN_MAX {

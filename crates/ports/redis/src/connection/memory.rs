@@ -72,7 +72,7 @@ impl Connection {
                     self.effects.push(Effect::AwaitMemory(None));
                 }
             }
-            Admission::Small if self.node.admits_request(own) => self.admission = Admission::reserved(),
+            Admission::Small if self.node.memory.admits_request(own) => self.admission = Admission::reserved(),
             // Transactions that hold memory would wait for each other.
             Admission::Small if self.state.queued_bytes() >= LARGE_BYTES => {
                 if self.memory.budget().refuses_without(own) {

@@ -60,9 +60,9 @@ impl Connection {
             node.peers.send_to_all(&PeerMessage::TrackingOn);
         }
         if let Some(pause) = pause {
-            node.broadcast_pause(pause);
+            node.relay.broadcast_pause(pause);
         }
-        node.publish_to_peers(publications);
+        node.relay.publish_to_peers(publications);
         self.flush_pushes(if unsubscribed { self.mailbox.pushes() } else { before });
         self.push_version = self.version();
         let options = ReplyOptions { mute: options.mute && !ignores_reply_mode, ..options };

@@ -58,7 +58,7 @@ impl Exports {
     pub fn start(node: &Arc<Node>) -> Arc<Exports> {
         let permits = Arc::new(Semaphore::new(EXPORTS_MAX));
         let exports = Arc::new(Exports { node: node.clone(), permits, sessions: Mutex::default() });
-        node.serve_call(&exports, &piece::SessionStep, async |exports, from, (id, step)| {
+        node.calls.serve_call(&exports, &piece::SessionStep, async |exports, from, (id, step)| {
             exports.step((from, id), step).await
         });
         exports

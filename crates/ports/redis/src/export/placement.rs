@@ -53,7 +53,7 @@ impl SessionHandle {
 }
 
 async fn send(node: &Arc<Node>, holder: NodeId, session: u64, step: ExportStep) -> Option<Answer> {
-    node.call_node(holder, &SessionStep, &(session, step), ANSWER_LIMIT).await
+    node.calls.call_node(holder, &SessionStep, &(session, step), ANSWER_LIMIT).await
 }
 
 /// Opens sessions whose snapshots hold every slot of the namespace exactly once.
@@ -62,7 +62,7 @@ pub(super) async fn open_sessions(node: &Arc<Node>, request: ExportRequest) -> R
     let (mut failures, mut backoff) = (BTreeMap::new(), BACKOFF);
     loop {
         match attempt(node, request, &mut failures).await {
-            Err(Unavailable(_)) if Instant::now() < deadline && !node.is_refusing() => {
+            Err(Unavailable(_)) if Instant::now() < deadline && !node.lifecycle.is_refusing() => {
                 sleep(backoff.next_pause()).await
             }
             outcome => return outcome,

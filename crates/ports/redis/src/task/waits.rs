@@ -38,14 +38,14 @@ impl Waits {
             }
             Effect::AwaitAudit(ticket) => {
                 self.command = Some(Box::pin(async move {
-                    node.await_audit(ticket).await;
+                    node.audit.wait_until_written(ticket).await;
                     Input::Audited
                 }));
             }
             Effect::Ask(question) => self.answers = question.map(|question| Box::pin(ask(node, question)) as _),
             Effect::AwaitSubscriberCounts(site) => {
                 self.subscriber_counts = Some(Box::pin(async move {
-                    node.subscription_barrier(site).await;
+                    node.calls.subscription_barrier(site).await;
                     Input::SubscribersCounted
                 }));
             }
@@ -94,10 +94,10 @@ async fn ask(node: Arc<Node>, question: Question) -> Input {
     if !pause.is_zero() {
         sleep(left().map_or(pause, |left| left.min(pause))).await;
     }
-    let peers = if asks_peers { node.neighbours(site) } else { Default::default() };
-    Input::Answers(node.ask(query, asks_own_node, peers, left()).await)
+    let peers = if asks_peers { node.calls.neighbours(site) } else { Default::default() };
+    Input::Answers(node.calls.ask(query, asks_own_node, peers, left()).await)
 }
 
 async fn await_memory(node: Arc<Node>, held_bytes: usize) -> Input {
-    Input::MemoryGranted(timeout(node.config.timeouts.busy, node.request_permit(held_bytes)).await.is_ok())
+    Input::MemoryGranted(timeout(node.config.timeouts.busy, node.memory.request_permit(held_bytes)).await.is_ok())
 }

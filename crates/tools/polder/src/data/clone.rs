@@ -137,7 +137,9 @@ fn site_warnings(namespace: &str, original: &Sites, clone: &Sites) -> Vec<String
     let warnings = dropped.map(|(id, site)| {
         let (name, kept) = (escape(&site.name), escape(&kept));
         if original.attached().any(|(attached, _)| attached == *id) {
-            format!("Warning: site {name} of namespace {namespace} is left out, with the writes that site {kept} lacks.")
+            format!(
+                "Warning: site {name} of namespace {namespace} is left out, with the writes that site {kept} lacks."
+            )
         } else {
             format!("Warning: the detached site {namespace}@{id}, which was {name}, is left out with its data.")
         }
@@ -152,7 +154,8 @@ mod tests {
     #[test]
     fn a_detached_site_is_told_from_its_successor() {
         let sites = |members| {
-            serde_json::from_value::<Sites>(json!({"version": 30, "allows_conditions": false, "members": members})).unwrap()
+            serde_json::from_value::<Sites>(json!({"version": 30, "allows_conditions": false, "members": members}))
+                .unwrap()
         };
         let site = |name: &str, state: &str| json!({"name": name, "state": state});
         let original =

@@ -9,7 +9,7 @@ use stdx::WallMs;
 impl Alerts {
     pub(super) fn credential_facts(&self) -> Credentials {
         // Earlier releases cannot read a ledger that has the alerts on these.
-        if !self.node.shared.table().map.cluster_version.allows(Feature::Resilience) || !self.node.knows_users() {
+        if !self.node.shared.table().map.cluster_version.allows(Feature::Resilience) || !self.node.users.are_known() {
             return Credentials::default();
         }
         let known = self.node.gateway.users.get();

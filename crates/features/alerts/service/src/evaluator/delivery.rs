@@ -91,7 +91,7 @@ pub(super) async fn deliver((alerts, sender): (Arc<Alerts>, Arc<Sender>)) {
 async fn drain(alerts: &Alerts, sender: &Arc<Sender>) -> Result<(), PostError> {
     loop {
         let next = alerts.alerter.lock().next_notification(sender.kind, clock::now());
-        let Some(notification) = next.filter(|_| !alerts.node.draining()) else { return Ok(()) };
+        let Some(notification) = next.filter(|_| !alerts.node.lifecycle.draining()) else { return Ok(()) };
         let (receiver, id) = (sender.kind.name(), notification.id());
         match record_outcome(alerts, sender, sender.send(&notification).await) {
             Ok(()) => {

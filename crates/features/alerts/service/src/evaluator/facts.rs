@@ -73,7 +73,9 @@ pub(super) fn topology(map: &ClusterMap) -> Topology {
 
 impl Alerts {
     pub(super) fn sample_counters(&self) {
-        let (requests, errors) = self.node.request_counts();
+        // Both stay 0 without `metrics.requests`.
+        let totals = self.node.gateway.requests.totals();
+        let (requests, errors) = (totals.durations.count(), totals.server_errors);
         let syncs = self.node.workers.iter().map(|worker| worker.syncs.load(Relaxed)).sum();
         let syncs_us = self.node.workers.iter().map(|worker| worker.syncs_us.load(Relaxed)).sum();
         self.measurements.lock().counters.record(clock::now(), [requests, errors, syncs, syncs_us]);
@@ -94,10 +96,17 @@ impl Alerts {
         let mean_sync = Duration::from_micros(syncs_us.checked_div(syncs).unwrap_or(0));
         let shards = || table.shards.values();
         Facts {
-            reaches: self.node.others().into_iter().filter(|peer| self.node.alive(*peer)).map(|peer| peer.0).collect(),
+            reaches: self
+                .node
+                .membership
+                .others()
+                .into_iter()
+                .filter(|peer| self.node.membership.alive(*peer))
+                .map(|peer| peer.0)
+                .collect(),
             leads: shards().filter(|shard| shard.leader() == Some(self.node.id)).map(|shard| shard.id.0).collect(),
             incomplete: shards().filter(|shard| shard.is_quarantined()).map(|shard| shard.id.0).collect(),
-            differing: self.node.differences().keys().map(|id| id.0).collect(),
+            differing: self.node.replicas.differences().keys().map(|id| id.0).collect(),
             disk: space.map(|(used_bytes, free_bytes)| Disk { used_bytes, free_bytes, is_full }),
             sync_seconds: writing.map(|since| now.since(Mono(since))).fold(mean_sync, Duration::max).as_secs_f64(),
             backup_lag_seconds: self.backup_lag(&table.map, wall),
@@ -121,8 +130,9 @@ impl Alerts {
 
     fn accident_facts(&self) -> Facts {
         let [slow_clients, refused_connections] = self.measurements.lock().connections.growth();
-        let (has_damage, clock_skew_seconds) = (self.node.has_recent_damage(), self.node.clock().skew_seconds());
-        let time_step_seconds = self.node.clock().step_seconds();
+        let (has_damage, clock_skew_seconds) =
+            (self.node.replicas.has_recent_damage(), self.node.membership.clock().skew_seconds());
+        let time_step_seconds = self.node.membership.clock().step_seconds();
         Facts {
             has_damage,
             clock_skew_seconds,

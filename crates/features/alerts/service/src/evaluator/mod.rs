@@ -58,11 +58,11 @@ impl Alerts {
             measurements: Mutex::default(),
             rounds: watch::Sender::new(()),
         });
-        node.serve_call(&alerts, &POLL, async |alerts, _, poll| {
+        node.calls.serve_call(&alerts, &POLL, async |alerts, _, poll| {
             let facts = alerts.facts();
             alerts.alerter.lock().report(&poll, facts, clock::now())
         });
-        node.serve_call(&alerts, &UPDATE, async |alerts, _, update| {
+        node.calls.serve_call(&alerts, &UPDATE, async |alerts, _, update| {
             alerts.alerter.lock().receive(update, clock::now())
         });
         tasks::spawn_job("alerts", &alerts, Alerts::run);
@@ -97,7 +97,7 @@ impl Alerts {
     async fn run(self: Arc<Self>) {
         let mut tick = tokio::time::interval(self.node.config.alerts.interval);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        while !self.node.draining() {
+        while !self.node.lifecycle.draining() {
             self.sample_counters();
             tick.tick().await;
             if self.can_gather() {
@@ -115,9 +115,9 @@ impl Alerts {
 
     async fn run_round(&self) {
         let Some(poll) = self.alerter.lock().poll(clock::now()) else { return };
-        let reports: Vec<Report> = self.node.gather(&POLL, &poll).await.reports.into_values().collect();
+        let reports: Vec<Report> = self.node.calls.gather(&POLL, &poll).await.reports.into_values().collect();
         // A node that shuts down loses its links, and must not report the others as down.
-        if self.node.draining() {
+        if self.node.lifecycle.draining() {
             return;
         }
         let evaluated = {
@@ -133,7 +133,7 @@ impl Alerts {
     }
 
     async fn publish(&self, update: &Update) {
-        self.node.gather(&UPDATE, update).await;
+        self.node.calls.gather(&UPDATE, update).await;
     }
 
     fn log_change(&self, change: Change) {

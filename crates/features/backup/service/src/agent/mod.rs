@@ -63,7 +63,7 @@ impl Backups {
     pub(super) fn start(node: &Arc<Node>) -> Arc<Backups> {
         let (writers, subject_keys) = Default::default();
         let backups = Arc::new(Backups { node: node.clone(), agent: Mutex::new(new_agent()), writers, subject_keys });
-        node.serve_notice(&backups, |backups, from, AgentMessage(message)| {
+        node.calls.serve_notice(&backups, |backups, from, AgentMessage(message)| {
             backups.with_agent(|agent, cx| agent.receive(cx, from, message))
         });
         tasks::spawn_job("backup", &backups, Backups::run);
@@ -94,7 +94,7 @@ impl Backups {
 
     /// Runs the agent and carries out its outputs. Needs the runtime's context.
     fn with_agent(self: &Arc<Self>, step: impl FnOnce(&mut Agent, &Surroundings<'_>) -> Vec<Output>) {
-        if self.node.is_stopping() {
+        if self.node.lifecycle.is_stopping() {
             return;
         }
         let mut agent = self.agent.lock();

@@ -12,7 +12,7 @@ const CRITICAL: [&str; 3] = ["encryption.key", "auth.required", "raft.lease_read
 /// One finding for each setting that differs among the reachable nodes.
 pub async fn differences(node: Arc<Node>) -> Vec<Finding> {
     let mut settings: BTreeMap<&str, BTreeMap<String, Vec<String>>> = BTreeMap::new();
-    for (id, offer) in node.gather(&SHARED_SETTINGS, &()).await.reports {
+    for (id, offer) in node.calls.gather(&SHARED_SETTINGS, &()).await.reports {
         for (key, value) in offer.settings.comparable(offer.is_gateway) {
             settings.entry(key).or_default().entry(value).or_default().push(id.to_string());
         }

@@ -37,8 +37,8 @@ pub struct Comparer {
 pub fn start(node: &Arc<Node>) -> Arc<Comparer> {
     digests::start(node);
     let comparer = Arc::new(Comparer { node: node.clone(), run: Mutex::default() });
-    node.serve_call(&comparer, &LATEST, async |comparer, _, ()| comparer.run.lock().await.clone());
-    node.serve_call(&comparer, &BEGIN, |comparer, _, id| comparer.adopt(id));
+    node.calls.serve_call(&comparer, &LATEST, async |comparer, _, ()| comparer.run.lock().await.clone());
+    node.calls.serve_call(&comparer, &BEGIN, |comparer, _, id| comparer.adopt(id));
     comparer
 }
 
@@ -46,7 +46,7 @@ pub fn start(node: &Arc<Node>) -> Arc<Comparer> {
 pub async fn begin(node: &Arc<Node>) {
     if !namespaces(node).is_empty() {
         let id = RunId { number: latest(node).await.id.number + 1, coordinator: node.id.0 };
-        node.gather(&BEGIN, &id).await;
+        node.calls.gather(&BEGIN, &id).await;
     }
 }
 
@@ -58,7 +58,7 @@ pub async fn progress(node: &Arc<Node>) -> BTreeMap<String, SiteComparison> {
 }
 
 async fn latest(node: &Arc<Node>) -> Run {
-    let runs = node.gather(&LATEST, &()).await.reports.into_values();
+    let runs = node.calls.gather(&LATEST, &()).await.reports.into_values();
     runs.max_by_key(|run| (run.id, run.results.len())).unwrap_or_default()
 }
 

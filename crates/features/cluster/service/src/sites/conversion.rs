@@ -34,7 +34,7 @@ pub async fn check(node: &Node, name: &str) -> Result<(), Error> {
     // The command itself is refused for any other.
     let Some((id, _)) = strong else { return Ok(()) };
     let checks = table.shards_of(id).map(|shard| async move {
-        let contents = async { node.call_node(shard.leader()?, &CALL, &shard.id.0, 2 * SEARCH_TIME).await? };
+        let contents = async { node.calls.call_node(shard.leader()?, &CALL, &shard.id.0, 2 * SEARCH_TIME).await? };
         let unknown = || Error::new(ErrorCode::Unavailable, format!("the leader of {} does not answer", shard.id));
         let (what, remedy) = match contents.await.ok_or_else(unknown)? {
             Contents::Mergeable => return Ok(()),

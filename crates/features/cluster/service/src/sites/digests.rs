@@ -48,12 +48,12 @@ struct Position {
 }
 
 pub fn start(node: &Arc<Node>) {
-    node.serve_call(node, &POSITION, async |node, _, shard| {
+    node.calls.serve_call(node, &POSITION, async |node, _, shard| {
         // A deposed leader would report an old position.
         probe_leader(&node, shard).await.map_err(|_| Incomplete)?;
         own_position(&node, shard)
     });
-    node.serve_call(node, &DIGEST, async |node, _, position| {
+    node.calls.serve_call(node, &DIGEST, async |node, _, position| {
         let permit = SCANS.acquire().await;
         tasks::blocking(move || {
             let _permit = permit;
@@ -83,7 +83,7 @@ pub async fn compare(node: &Node, namespace: NamespaceId, name: &str) -> SiteCom
 async fn stable_digests(node: &Node, namespace: NamespaceId) -> Outcome<BTreeMap<NamespaceId, u64>> {
     let before = positions(node, namespace).await?;
     let reads = Vec::from_iter(before.iter().map(|position| async move {
-        node.call_node(NodeId(position.leader), &DIGEST, position, DIGEST_TIMEOUT).await.ok_or(Incomplete)?
+        node.calls.call_node(NodeId(position.leader), &DIGEST, position, DIGEST_TIMEOUT).await.ok_or(Incomplete)?
     }));
     let mut reads = std::pin::pin!(try_join_all(reads));
     loop {
@@ -106,7 +106,7 @@ async fn positions(node: &Node, namespace: NamespaceId) -> Outcome<Vec<Position>
     let sites = table.map.sites(namespace).ok_or(Incomplete)?;
     let calls = Vec::from_iter(sites.attached().flat_map(|(site, _)| table.shards_of(site)).map(|shard| async move {
         let leader = shard.leader().ok_or(Incomplete)?;
-        node.call_node(leader, &POSITION, &shard.id.0, POSITION_TIMEOUT).await.ok_or(Incomplete)?
+        node.calls.call_node(leader, &POSITION, &shard.id.0, POSITION_TIMEOUT).await.ok_or(Incomplete)?
     }));
     let answers = join_all(calls).await;
     // An absent site makes the others look busy.

@@ -21,8 +21,8 @@ const COUNT_INTERVAL: Duration = Duration::from_secs(1);
 const PAUSE_FACTOR: u32 = 50;
 
 pub fn start(node: &Arc<Node>) {
-    node.serve_call(node, &sites::CALL, async |node, _, ()| sites::reports(&node));
-    node.serve_call(node, &conversion::CALL, |node, _, shard| {
+    node.calls.serve_call(node, &sites::CALL, async |node, _, ()| sites::reports(&node));
+    node.calls.serve_call(node, &conversion::CALL, |node, _, shard| {
         tasks::blocking(move || conversion::inspect(&node, shard))
     });
     tasks::spawn_job("tombstone-counts", node, keep_counting);

@@ -151,7 +151,7 @@ impl Registries {
             registry: Registry::new(namespace.keyspace(), bytes_max),
             namespace,
             dns_cache: dns::Cache::default(),
-            closed: watch::Sender::new(self.node.draining()),
+            closed: watch::Sender::new(self.node.lifecycle.draining()),
             last_contact: AtomicU64::new(clock::now().0),
         });
         tasks::spawn_job("registry", &(self.clone(), hosted.clone()), |(registries, hosted)| registries.serve(hosted));

@@ -62,7 +62,7 @@ pub async fn set_maintenance(cx: Context<'_>, request: SetMaintenance) -> Result
 impl Scope<'_> {
     /// Describes the change for the audit log, and fails unless the caller may write its resource.
     fn authorize(&self, resource: String, detail: &Value) -> Result<(), Error> {
-        self.cx.node.describe_change(|event| event.with_key(&resource).with_detail(detail.to_string()));
+        self.cx.node.audit.describe_change(|event| event.with_key(&resource).with_detail(detail.to_string()));
         if self.permissions.may_write(&resource) { Ok(()) } else { Err(denied(&resource)) }
     }
 

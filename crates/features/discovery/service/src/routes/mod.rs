@@ -71,7 +71,7 @@ impl<'a> Context<'a> {
 
     async fn admit(self, named: Option<&str>) -> Result<Scope<'a>, Error> {
         let namespace = self.registries.name(named).map_err(of_open)?;
-        self.node.describe_change(|event| event.in_namespace(namespace));
+        self.node.audit.describe_change(|event| event.in_namespace(namespace));
         let permit = admission::admit(self.node, self.caller, self.head, namespace, self.body_bytes).await?;
         Ok(Scope { cx: self, permissions: permit.permissions(), permit })
     }

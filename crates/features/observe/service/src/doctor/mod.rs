@@ -23,7 +23,7 @@ fn health(node: &Node) -> Vec<Finding> {
         let remedy = "`polder status` shows every cause, and `polder cluster plan` what the cluster does about them";
         findings.push(Finding::of_node(Critical, "not-ready", format!("the node is not ready: {reason}"), remedy));
     }
-    for (shard, how) in node.differences() {
+    for (shard, how) in node.replicas.differences() {
         let remedy = "check the disks and the memory of the node that differed; `polder cluster check` compares again";
         findings.push(Finding::of_cluster(Warning, "replicas-differed", format!("{shard}: {how}"), remedy));
     }

@@ -61,7 +61,7 @@ impl History {
     pub(super) fn start(node: &Arc<Node>) -> Arc<History> {
         let (timeline, disk, is_loaded, saving) = Default::default();
         let history = Arc::new(History { node: node.clone(), timeline, disk, is_loaded, saving });
-        node.serve_call(&history, &SERIES, async |history, _, range| {
+        node.calls.serve_call(&history, &SERIES, async |history, _, range| {
             let series = history.timeline.lock().series(range);
             series.into_iter().map(|(name, points)| (name.to_owned(), points)).collect()
         });
@@ -77,7 +77,10 @@ impl History {
     /// Writes the history to the data directory, if the node has one with free space. Blocks on the disk.
     pub fn save(&self) {
         let _saving = self.saving.lock();
-        if !self.is_loaded.load(Relaxed) || self.node.is_stopping() || self.node.condition() == Eligibility::Full {
+        if !self.is_loaded.load(Relaxed)
+            || self.node.lifecycle.is_stopping()
+            || self.node.condition() == Eligibility::Full
+        {
             return;
         }
         let encoded = self.timeline.lock().encode();
@@ -140,7 +143,7 @@ async fn keep_history(history: Arc<History>) {
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
-        let (now, is_checked) = (history.totals(), node.clock().state >= node::ClockState::Holdover);
+        let (now, is_checked) = (history.totals(), node.membership.clock().state >= node::ClockState::Holdover);
         let sample = history.sample(&before, &now);
         let mut timeline = history.timeline.lock();
         // A sample drops all that are later, which a wrong clock must not cause.

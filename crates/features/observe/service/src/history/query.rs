@@ -14,7 +14,7 @@ pub async fn query(node: &Arc<Node>, HistoryQuery { range_seconds, until_ms }: H
     }
     let now = clock::wall();
     let range = HistoryRange::ending(range_seconds, until_ms, now);
-    let Gathered { reports, missing } = node.gather(&SERIES, &range).await;
+    let Gathered { reports, missing } = node.calls.gather(&SERIES, &range).await;
     let nodes = reports.into_iter().map(|(id, series)| NodeHistory { node: id.0, series }).collect();
     Ok(History { now_ms: now.0, start_ms: range.start_ms, step_ms: range.step_ms, nodes, missing })
 }

@@ -109,18 +109,23 @@ fn cluster(node: &Node, metrics: &mut Registry) {
     metrics.gauge("polder_ready", "Whether the node can serve, as /readyz says.", unready_reasons(node).is_empty());
     let help = "Tasks that have ended or restarted because of a bug.";
     metrics.counter("polder_task_panics_total", help, tasks::panics());
-    metrics.gauge("polder_shards_led", "Shards that this node leads.", node.leading());
+    let led = node.shared.table().shards.values().filter(|shard| shard.leader() == Some(node.id)).count();
+    metrics.gauge("polder_shards_led", "Shards that this node leads.", led);
     let help = "Messages dropped because a link was down or its queue full.";
     metrics.counter("polder_peer_messages_dropped_total", help, node.peers.dropped());
     let help = "Forwarded requests that were resent because an answer was lost.";
-    metrics.counter("polder_requests_resent_total", help, node.resends());
+    metrics.counter("polder_requests_resent_total", help, node.routing.resends());
     let (help, closes) =
         ("Redis connections closed because the cluster was unavailable.", &node.meters.unavailable_closes.count);
     metrics.counter("polder_unavailable_closes_total", help, closes.load(Relaxed));
-    metrics.gauge("polder_replicas_fenced", "Quarantined replicas on this node.", node.quarantined().len());
+    metrics.gauge("polder_replicas_fenced", "Quarantined replicas on this node.", node.replicas.quarantined().len());
     let help = "Whether this node has damaged data, or has found some in the last 15 minutes.";
-    metrics.gauge("polder_data_damaged", help, usize::from(node.has_recent_damage()));
-    metrics.gauge("polder_shards_differing", "Shards that failed a consistency check.", node.differences().len());
+    metrics.gauge("polder_data_damaged", help, usize::from(node.replicas.has_recent_damage()));
+    metrics.gauge(
+        "polder_shards_differing",
+        "Shards that failed a consistency check.",
+        node.replicas.differences().len(),
+    );
     metrics.gauge("polder_level", "The cluster version, as known to this node.", table.map.cluster_version.0);
     let help = "The highest cluster version that this node supports.";
     metrics.gauge("polder_level_known", help, node.config.cluster_version_max.0);

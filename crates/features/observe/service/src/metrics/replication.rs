@@ -38,7 +38,8 @@ fn raft(node: &Node, metrics: &mut Registry) {
 
 fn shards(node: &Node, metrics: &mut Registry) {
     let table = node.shared.table();
-    let down: BTreeSet<u64> = node.others().into_iter().filter(|id| !node.alive(*id)).map(|id| id.0).collect();
+    let down: BTreeSet<u64> =
+        node.membership.others().into_iter().filter(|id| !node.membership.alive(*id)).map(|id| id.0).collect();
     let mut under_replicated = BTreeSet::from_iter(redundancy::under_replicated(&table.map));
     let served_elsewhere = outages::served_elsewhere(&outages::of_sites(node));
     let (mut all, mut unavailable, mut replicas, mut unapplied) = (0_u64, 0_u64, 0_u64, 0);

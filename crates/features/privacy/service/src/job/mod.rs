@@ -28,7 +28,9 @@ pub(super) fn start(node: &Arc<Node>, layers: &Layers) -> Arc<Purging> {
     tasks::spawn_job("pseudonyms", node, learn_pseudonym_key);
     tasks::spawn_job("erasures", &(node.clone(), layers.clone()), async |(node, layers)| {
         let cluster = LiveCluster(node.clone(), layers);
-        node.while_leader(job_shard, || join_all(Stage::OPEN.map(|stage| cluster.work(stage))).map(drop)).await;
+        node.membership
+            .while_leader(job_shard, || join_all(Stage::OPEN.map(|stage| cluster.work(stage))).map(drop))
+            .await;
     });
     tasks::spawn_job("legal-holds", node, async |node| legal_holds::store_key_after_upgrade(&node).await);
     Purging::start(node)

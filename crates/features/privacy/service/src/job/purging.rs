@@ -23,7 +23,8 @@ pub struct Purging {
 impl Purging {
     pub(super) fn start(node: &Arc<Node>) -> Arc<Purging> {
         let purging = Arc::new(Purging { node: node.clone(), purger: Mutex::default() });
-        node.serve_call(&purging, &PURGE, |purging, _, request| tasks::blocking(move || purging.advance(&request)));
+        node.calls
+            .serve_call(&purging, &PURGE, |purging, _, request| tasks::blocking(move || purging.advance(&request)));
         purging
     }
 
@@ -66,7 +67,7 @@ impl Shell for NodeShell<'_> {
         }
         let failed = |error| format!("delete an engine that was set aside: {error}");
         for path in damaged_engines(&node.config.data_dir).map_err(failed)? {
-            if !node.directory_status().intact {
+            if !node.replicas.directory_status().intact {
                 return Err("rebuild its replicas, so that the engine that was set aside can be deleted".to_owned());
             }
             std::fs::remove_dir_all(&path).map_err(failed)?;
@@ -75,7 +76,7 @@ impl Shell for NodeShell<'_> {
         }
         let failed = |error| format!("delete data that was set aside: {error}");
         for folder in list_set_aside(&node.config.data_dir).map_err(failed)? {
-            if !node.directory_status().intact {
+            if !node.replicas.directory_status().intact {
                 return Err("rebuild its replicas, so that the data that was set aside can be deleted".to_owned());
             }
             folder.remove().map_err(failed)?;

@@ -32,7 +32,7 @@ pub(super) async fn subjects_of(
     let pseudonym = |name: &str| key.pseudonym(name.as_bytes()).to_string();
     let subject = |name: String| Subject { pseudonym: pseudonym(&name), name, namespace: namespace.clone() };
     let subjects: Vec<Subject> = names.into_iter().map(subject).collect();
-    node.describe_change(|event| match &subjects[..] {
+    node.audit.describe_change(|event| match &subjects[..] {
         [only] => event.with_key(&only.pseudonym),
         // Each gets a record of its own when it is certified.
         all => event.with_detail(format!("{} subjects", all.len())),

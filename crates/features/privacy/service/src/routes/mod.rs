@@ -57,7 +57,7 @@ fn choose_namespace(
     if map.namespace(&name).is_none_or(|(_, record)| record.layout == cluster::Layout::System) {
         return Err((&Refusal::NoNamespace(name)).into());
     }
-    node.describe_change(|event| event.in_namespace(&name));
+    node.audit.describe_change(|event| event.in_namespace(&name));
     Ok(Some(name))
 }
 
@@ -108,13 +108,13 @@ pub async fn pseudonym_key(node: &Node) -> Result<PseudonymKey, Error> {
 async fn identify(node: &Node, subject: &str) -> Result<String, Error> {
     privacy::check_subject(subject).map_err(invalid)?;
     let pseudonym = pseudonym_key(node).await?.pseudonym(subject.as_bytes()).to_string();
-    node.describe_change(|event| event.with_key(&pseudonym));
+    node.audit.describe_change(|event| event.with_key(&pseudonym));
     Ok(pseudonym)
 }
 
 /// Records a request before it reads or changes a data shard.
 async fn audit_start(node: &Node) -> Result<(), Error> {
-    node.audit_start().await.map_err(|error| Error::new(ErrorCode::Unavailable, error.to_string()))
+    node.audit.record_start().await.map_err(|error| Error::new(ErrorCode::Unavailable, error.to_string()))
 }
 
 async fn ask_shard(node: &Node, target: &Target, subject: &str, action: Action) -> Result<privacy::Answer, Error> {

@@ -98,7 +98,7 @@ pub async fn remove_retention(node: &Node, scope: &Scope, id: &str) -> Result<()
 
 pub async fn remove_hold(node: &Node, scope: &Scope, id: &str) -> Result<(), Error> {
     let hold = find(id, "legal hold", describe(&*current_map(node).await?, scope).holds, |hold| hold.id)?;
-    node.describe_change(|event| event.with_detail(&hold.pseudonym));
+    node.audit.describe_change(|event| event.with_detail(&hold.pseudonym));
     commit(node, PrivacyChange::Remove(hold.id)).await
 }
 

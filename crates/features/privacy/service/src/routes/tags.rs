@@ -36,7 +36,8 @@ pub async fn tag(node: &Arc<Node>, scope: &Scope, request: TagKey) -> Result<Tag
     }
 
     identify(node, &subject).await?;
-    node.describe_change(|event| event.in_namespace(&namespace).with_detail(if remove { "remove" } else { "add" }));
+    node.audit
+        .describe_change(|event| event.in_namespace(&namespace).with_detail(if remove { "remove" } else { "add" }));
     audit_start(node).await?;
     let action = if remove { Action::Untag } else { Action::Tag };
     let asked = targets.iter().map(|target| ask_shard(node, target, &subject, action(db, Binary(key.clone().into()))));

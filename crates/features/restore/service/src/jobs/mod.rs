@@ -131,7 +131,7 @@ impl RestoreJobs {
         let unknown = || Error::new(ErrorCode::RestoreNotFound, format!("this node runs no restore job {id:?}"));
         let job = job.ok_or_else(unknown)?;
         let names: Vec<_> = job.planned.namespaces.iter().map(|namespace| namespace.name.as_str()).collect();
-        self.node.describe_change(|event| event.in_namespace(&names.join(",")));
+        self.node.audit.describe_change(|event| event.in_namespace(&names.join(",")));
         job.control.stop();
         Ok(())
     }

@@ -134,7 +134,7 @@ async fn begin_as(
     }
     let names: Vec<_> = namespaces.iter().map(|namespace| &namespace.name).collect();
     let detail = json!({ "namespaces": names, "time_ms": time_ms, "replace": replace, "dry_run": dry_run });
-    node.describe_change(|event| event.with_detail(detail.to_string()));
+    node.audit.describe_change(|event| event.with_detail(detail.to_string()));
     let namespaces = namespaces.into_iter().map(namespace_plan).collect::<Result<_, _>>()?;
     let plan = RestorePlan { request_id, time_ms, timeout_ms, replace, namespaces, policies };
     let command = AdminCommand::from(change(Box::new(plan)));

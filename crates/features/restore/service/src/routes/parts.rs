@@ -37,9 +37,9 @@ async fn reserve(node: &Node, length: usize) -> Result<Reservation, Error> {
     if length > PART_BYTES_MAX {
         return Err(Error::new(ErrorCode::BodyTooLarge, format!("a part has at most {PART_BYTES_MAX} bytes")));
     }
-    if length >= LARGE_BYTES && !node.admits_request(0) {
+    if length >= LARGE_BYTES && !node.memory.admits_request(0) {
         let busy = |_| Error::new(ErrorCode::Unavailable, "the node has no memory for the part, or its disk is behind");
-        timeout(WAIT_MAX, node.request_permit(0)).await.map_err(busy)?;
+        timeout(WAIT_MAX, node.memory.request_permit(0)).await.map_err(busy)?;
     }
     Ok(node.memory.budget.reserve(length * WRITE_COPIES))
 }

@@ -43,7 +43,8 @@ pub(super) async fn publish(
         return Err((&Refusal::NotYet(Feature::Resilience)).into());
     }
     let namespaces = names_of(&map, parts.keys().copied().map(ShardId));
-    node.describe_change(|event| event.with_detail(json!({ "namespaces": namespaces, "access": access }).to_string()));
+    node.audit
+        .describe_change(|event| event.with_detail(json!({ "namespaces": namespaces, "access": access }).to_string()));
 
     if let Err(error) = commit(node, &map, id, &parts, users.as_ref(), &request).await {
         let map = catch_up(node).await;

@@ -49,7 +49,7 @@ async fn followed(node: &Node, id: u32, epoch: u32) -> Result<(Arc<ClusterMap>, 
 }
 
 pub(super) async fn take_over(node: &Node, request: TakeOverStandby) -> Result<StandbyCheckpoint, Error> {
-    node.describe_change(|event| event.with_detail(json!(request).to_string()));
+    node.audit.describe_change(|event| event.with_detail(json!(request).to_string()));
     let TakeOverStandby { follower: id, epoch, source, promotes } = request;
     let change = StandbyChange::TakeOver(Follower { id, epoch, source, promotes });
     commands::run(node, &RestoreChange::Standby(change).into()).await?;

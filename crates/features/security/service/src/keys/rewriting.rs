@@ -23,7 +23,7 @@ fn finish_rewrite(node: &Node) -> io::Result<()> {
     }
     // An engine that was set aside cannot be rewritten. It is kept until its replicas have been rebuilt.
     for path in damaged_engines(&node.config.data_dir)? {
-        if !node.directory_status().intact {
+        if !node.replicas.directory_status().intact {
             return Ok(());
         }
         std::fs::remove_dir_all(&path)?;

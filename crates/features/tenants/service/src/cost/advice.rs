@@ -29,7 +29,7 @@ pub(super) async fn list(cx: &Costs, request: &Request, query: AdviceQuery) -> R
     store.read(Period::Hour, hours_ms, |record| activity.add(record)).await.map_err(failure)?;
     let range_seconds = window_seconds.min(HISTORY_SECONDS_MAX);
     let history = query_history(&cx.node, HistoryQuery { range_seconds, until_ms: None }).await?;
-    let Gathered { reports: inventories, missing } = cx.node.gather(&inventory::CALL, &()).await;
+    let Gathered { reports: inventories, missing } = cx.node.calls.gather(&inventory::CALL, &()).await;
 
     let map = cx.node.shared.table().map.clone();
     let visible = map.namespaces.iter().filter(|(_, record)| record.is_listed());

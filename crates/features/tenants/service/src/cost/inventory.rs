@@ -58,7 +58,7 @@ pub fn take(node: &Node) -> Inventory {
         let namespace = table.map.parent_of(shard.namespace);
         samples.extend(drawn.into_iter().map(|sample| Sample { namespace, weight: sample.weight * scale, ..sample }));
     }
-    Inventory { cores: platform::cpu_limit(), replica_bytes: node.replica_bytes_by_namespace(), samples }
+    Inventory { cores: platform::cpu_limit(), replica_bytes: node.replicas.bytes_by_namespace(), samples }
 }
 
 /// A random key, weighted by its own size. The replica is locked for one key at a time.

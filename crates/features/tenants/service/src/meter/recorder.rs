@@ -54,7 +54,7 @@ impl Recorder {
             return;
         }
         let (node, records) = (node.clone(), node.gateway.tenants.record_sizes());
-        let mut sizes = tasks::blocking(move || node.replica_bytes_by_namespace()).await;
+        let mut sizes = tasks::blocking(move || node.replicas.bytes_by_namespace()).await;
         // Each replica of the idempotency records is charged to the namespaces of their requests.
         if table.map.namespace(layer::idempotency::NAMESPACE).and_then(|(id, _)| sizes.remove(&id)).is_some() {
             records.into_iter().for_each(|(owner, bytes)| *sizes.entry(owner).or_default() += bytes);

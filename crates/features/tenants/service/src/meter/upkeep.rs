@@ -54,7 +54,7 @@ async fn budget_shares(store: &Store) -> Result<BTreeMap<String, f64>, layer::Er
 }
 
 async fn compact(node: &Node, store: &Store, round: u64) -> Result<(), layer::Error> {
-    let retention_time = node.clock().retention;
+    let retention_time = node.membership.clock().retention;
     // First, because a namespace at its quota accepts only deletions.
     if round.is_multiple_of(EXPIRY_ROUNDS) && retention_time.0 > 0 {
         store.expire(retention_time).await?;

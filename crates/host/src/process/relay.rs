@@ -1,11 +1,32 @@
 //! What Redis clients of one node ask of all nodes: pauses, and the invalidation of their caches.
 
+use crate::clock;
+use crate::link::Peers;
 use crate::mailbox::Wakes;
-use crate::{Node, clock};
 use cluster::{Changes, Pause, PeerMessage};
+use gateway::Gateway;
+use node::Shared;
+use parking_lot::Mutex;
+use std::collections::BTreeSet;
+use std::sync::Arc;
 use stdx::NodeId;
 
-impl Node {
+/// Passes clients' pauses, published messages and changed keys between this node's gateway and its peers.
+pub struct Relay {
+    shared: Arc<Shared>,
+    pub(super) gateway: Arc<Gateway>,
+    pub(super) peers: Arc<Peers>,
+    /// Whether a message may skip the peers that have leased their filter to this node.
+    pub(super) has_filter_leases: bool,
+    /// The peers that have tracking clients, and need to know which keys change.
+    tracking_peers: Mutex<BTreeSet<NodeId>>,
+}
+
+impl Relay {
+    pub(super) fn new(shared: Arc<Shared>, gateway: Arc<Gateway>, peers: Arc<Peers>, has_filter_leases: bool) -> Relay {
+        Relay { shared, gateway, peers, has_filter_leases, tracking_peers: Mutex::default() }
+    }
+
     /// Sends a local `CLIENT PAUSE` or `UNPAUSE` to all other nodes.
     pub fn broadcast_pause(&self, pause: Pause) {
         let Pause { namespace, everything, left_ms, .. } = pause;
@@ -27,9 +48,9 @@ impl Node {
     }
 
     /// Invalidates keys that changed on a shard led here. Tracking peers get the keys after this round's replies.
-    pub fn changed(&self, changes: &Changes, wakes: &mut Wakes) {
+    pub fn keys_changed(&self, changes: &Changes, wakes: &mut Wakes) {
         self.gateway.tracker.changed(changes, self.gateway.push_context(clock::now()));
-        let tracking_peers = self.routing.tracking_peers.lock();
+        let tracking_peers = self.tracking_peers.lock();
         for id in &*tracking_peers {
             wakes.send(*id, PeerMessage::Changed(changes.clone()));
         }
@@ -47,7 +68,7 @@ impl Node {
 
     /// Records whether a peer has tracking clients.
     pub(crate) fn set_tracking_peer(&self, id: NodeId, is_tracking: bool) {
-        let mut tracking_peers = self.routing.tracking_peers.lock();
+        let mut tracking_peers = self.tracking_peers.lock();
         if !is_tracking {
             tracking_peers.remove(&id);
             return;
