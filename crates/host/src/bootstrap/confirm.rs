@@ -32,7 +32,7 @@ pub async fn confirm_identity(
     reason: &WaitReason,
 ) -> Result<Option<Return>, StartError> {
     let hello = Hello { asks_only: true, keeps_ledger: !found.was_lost, ..hello.clone() };
-    let (begun, map) = (Instant::now(), data.last_map());
+    let (begun, map) = (Instant::now(), data.map_copy());
     let round = async || -> Round<Option<Return>> {
         let responses = query_all(config, listener.transport(), &config.peers, &hello).await;
         match responses.refused() {

@@ -2,7 +2,6 @@
 
 use super::{DataDir, LEDGER, Stage, write_atomically};
 use crate::error::StartError;
-use cluster::ClusterMap;
 use cluster::directories::{Ledger, Return, Shards};
 use std::io;
 use std::path::Path;
@@ -73,12 +72,6 @@ impl DataDir {
             self.write_identity().unwrap_or_else(|error| tracing::warn!(%error, "the identity could not be updated"));
         }
         Ok(())
-    }
-
-    /// The last cluster map that the directory had, if its copy is intact.
-    #[must_use]
-    pub fn last_map(&self) -> Option<ClusterMap> {
-        self.map_copy()
     }
 }
 

@@ -1,6 +1,7 @@
 //! Tests of the data directory.
 
 use super::*;
+use cluster::ClusterVersion;
 use config::{Sources, load};
 
 fn open(path: &Path, secret: u64) -> DataDir {
