@@ -118,7 +118,7 @@ pub use service::{
     SERVICE_PAGE_BYTES, SERVICE_PAGE_MAX, SERVICE_TAGS_SHOWN_MAX, ServiceCheck, ServiceConsistency, ServiceDetail,
     ServiceHealth, ServiceInstance, ServiceList, ServiceQuery, ServiceSummary, SetMaintenance,
 };
-pub use session::{BeginOidcLogin, CreateSession, NewSession, OidcCallback, OidcRedirect, SESSION_HEADER, Session};
+pub use session::{BeginOidcLogin, CreateSession, LoginStatus, NewSession, OidcCallback, OidcRedirect, SESSION_HEADER};
 pub use site::{Conditions, Site, SiteOutage, SitePeer, SiteState};
 pub use slow::{SlowRequest, SlowRequests, Stage};
 pub use standby::{

@@ -9,7 +9,8 @@ pub const SESSION_HEADER: &str = "polder-session";
 
 /// Who the caller is, and how it can log in.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct Session {
+#[schemars(rename = "Session")]
+pub struct LoginStatus {
     /// Whether `auth.required` is set.
     pub login_required: bool,
     /// Whether a browser can log in through the OIDC provider.

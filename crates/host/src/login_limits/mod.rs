@@ -11,7 +11,7 @@ pub use hasher::Hasher;
 pub use log_budget::LogBudget;
 pub use provider_calls::ProviderCalls;
 pub use provider_keys::ProviderKeys;
-pub use sessions::{Session, SessionId, Sessions};
+pub use sessions::{BrowserSession, BrowserSessions, SessionId};
 pub use throttle::Throttle;
 
 use std::sync::atomic::AtomicU64;
@@ -34,5 +34,5 @@ pub struct LoginLimits {
     /// Bounds the requests to the OIDC provider.
     pub provider_calls: ProviderCalls,
     /// The console's logins.
-    pub sessions: Sessions,
+    pub sessions: BrowserSessions,
 }

@@ -14,14 +14,14 @@ const SESSIONS_MAX: usize = 4096;
 
 /// A browser's login.
 #[derive(Clone)]
-pub struct Session {
+pub struct BrowserSession {
     /// Its expiry is the session's.
     pub identity: Identity,
     /// The user as it was at the login.
     pub user: Arc<User>,
 }
 
-impl Session {
+impl BrowserSession {
     fn is_valid(&self, users: &Users, now: WallMs) -> bool {
         let by_password = self.identity.proof == Proof::Password;
         users.resolve(&self.identity, now).is_some_and(|user| !by_password || self.user.is_proven_like(&user))
@@ -41,14 +41,14 @@ impl SessionId {
 
 /// The browser sessions of this node. They are neither stored nor replicated.
 #[derive(Default)]
-pub struct Sessions(Mutex<HashMap<SessionId, Session>>);
+pub struct BrowserSessions(Mutex<HashMap<SessionId, BrowserSession>>);
 
-impl Sessions {
+impl BrowserSessions {
     /// Adds a session. At a limit, it replaces the one that expires first.
-    pub fn insert(&self, id: SessionId, session: Session, now: WallMs) {
+    pub fn insert(&self, id: SessionId, session: BrowserSession, now: WallMs) {
         let mut all = self.0.lock();
         all.retain(|_, other| other.identity.expires.is_some_and(|at| now < at));
-        let is_own = |other: &Session| other.identity.name == session.identity.name;
+        let is_own = |other: &BrowserSession| other.identity.name == session.identity.name;
         let has_too_many = all.values().filter(|other| is_own(other)).count() >= PER_USER_MAX;
         if has_too_many || all.len() >= SESSIONS_MAX {
             let candidates = all.iter().filter(|(_, other)| !has_too_many || is_own(other));
@@ -60,7 +60,7 @@ impl Sessions {
     }
 
     /// The caller checks that its identity is still valid.
-    pub fn get(&self, id: SessionId) -> Option<Session> {
+    pub fn get(&self, id: SessionId) -> Option<BrowserSession> {
         self.0.lock().get(&id).cloned()
     }
 

@@ -8,7 +8,7 @@ mod dns;
 mod guard;
 mod listener;
 mod proxied;
-mod session;
+mod records;
 mod stream;
 mod transport;
 

@@ -1,7 +1,7 @@
 //! A connection, in plain text or with TLS.
 
 use super::proxied;
-use super::session::Session;
+use super::records::RecordLayer;
 use crate::backlog::{Backlog, Backlogs};
 use access::ClientCertificate;
 use parking_lot::Mutex;
@@ -19,7 +19,7 @@ use tokio::net::TcpStream;
 pub struct Stream {
     socket: TcpStream,
     remote: SocketAddr,
-    session: Option<Box<Session>>,
+    session: Option<Box<RecordLayer>>,
     backlog: Option<Arc<Backlog>>,
     /// No plain text has been read yet.
     is_unread: bool,
@@ -31,7 +31,7 @@ impl Stream {
         Stream { socket, remote, session: None, backlog: None, is_unread: true }
     }
 
-    pub(super) fn secure(socket: TcpStream, remote: SocketAddr, session: Session) -> Stream {
+    pub(super) fn secure(socket: TcpStream, remote: SocketAddr, session: RecordLayer) -> Stream {
         Stream { socket, remote, session: Some(Box::new(session)), backlog: None, is_unread: false }
     }
 

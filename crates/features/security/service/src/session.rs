@@ -12,7 +12,7 @@ use host::admin::access::{Caller, login_error};
 use host::admin::cookies::{Cookie, require_same_origin, session_id};
 use host::admin::handlers::invalid;
 use host::login::{self, Credentials, Port, code_flow};
-use host::login_limits::{Session, SessionId};
+use host::login_limits::{BrowserSession, SessionId};
 use host::{Node, clock};
 use std::time::Duration;
 use stdx::WallMs;
@@ -22,9 +22,9 @@ const SESSION_LIFETIME: Duration = Duration::from_secs(12 * 3600);
 /// How long a user may take at the OIDC provider.
 const OIDC_LOGIN_LIFETIME: Duration = Duration::from_secs(600);
 
-pub fn describe(node: &Node, caller: &Caller) -> api::Session {
+pub fn describe(node: &Node, caller: &Caller) -> api::LoginStatus {
     let login_required = node.config.auth.required;
-    api::Session {
+    api::LoginStatus {
         login_required,
         oidc: code_flow::is_enabled(node),
         user: (caller.identity.is_some() || !login_required).then(|| users::whoami(caller)),
@@ -53,7 +53,7 @@ pub async fn create(
     let latest = WallMs(now.0 + SESSION_LIFETIME.as_millis() as u64);
     let expires = identity.expires.map_or(latest, |own| own.min(latest));
     let (cookie, key) = (random_text()?, random_text()?);
-    let session = Session { identity: Identity { expires: Some(expires), ..identity }, user };
+    let session = BrowserSession { identity: Identity { expires: Some(expires), ..identity }, user };
     session_id(node, headers).into_iter().for_each(|replaced| node.admission.login_limits.sessions.remove(replaced));
     node.admission.login_limits.sessions.insert(SessionId::new(&cookie, &key), session, now);
     let cookie = Cookie::Session.set(node, headers, &cookie, SESSION_LIFETIME);

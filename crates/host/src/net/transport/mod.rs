@@ -21,7 +21,7 @@ pub use refusals::is_tls_alert;
 pub(super) use watchlist::Watch;
 
 use super::Stream;
-use super::session::Session;
+use super::records::RecordLayer;
 use crate::clock;
 use crate::error::StartError;
 use audit::Port;
@@ -203,7 +203,7 @@ impl Secure {
     ) -> io::Result<Stream> {
         let watch = connection.peer_certificates().map(|chain| self.watchlist.watch(chain, generation)).transpose()?;
         watch.iter().for_each(|watch| clients::note(&mut self.clients.lock(), watch.certificate()));
-        Ok(Stream::secure(socket, remote, Session::new(connection, watch, self.sessions.clone())))
+        Ok(Stream::secure(socket, remote, RecordLayer::new(connection, watch, self.sessions.clone())))
     }
 }
 

@@ -17,7 +17,7 @@ pub const ROWS: &[Spec] = &[
     Spec::new(Operation::GetSession, "GET", "/session", 200)
         .access(Access::Public)
         .summary("Who the caller is, and how a browser can log in.")
-        .response(Body::Json(SchemaGenerator::subschema_for::<crate::Session>)),
+        .response(Body::Json(SchemaGenerator::subschema_for::<crate::LoginStatus>)),
     Spec::new(Operation::CreateSession, "POST", "/session", 201)
         .audits_itself()
         .access(Access::Public)

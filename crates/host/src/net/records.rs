@@ -23,7 +23,7 @@ thread_local! {
     static CIPHERTEXT: RefCell<Vec<u8>> = RefCell::new(vec![0; READ_BYTES]);
 }
 
-pub(super) struct Session {
+pub(super) struct RecordLayer {
     connection: rustls::Connection,
     /// Bytes that `try_write` has encrypted and not yet reported as written.
     unreported: usize,
@@ -35,10 +35,10 @@ pub(super) struct Session {
     _counted: Arc<()>,
 }
 
-impl Session {
-    pub fn new(mut connection: rustls::Connection, watch: Option<Watch>, counted: Arc<()>) -> Session {
+impl RecordLayer {
+    pub fn new(mut connection: rustls::Connection, watch: Option<Watch>, counted: Arc<()>) -> RecordLayer {
         connection.set_buffer_limit(Some(WRITE_BYTES));
-        Session { connection, unreported: 0, has_grown: true, watch, _counted: counted }
+        RecordLayer { connection, unreported: 0, has_grown: true, watch, _counted: counted }
     }
 
     fn check(&self) -> io::Result<()> {
