@@ -1,6 +1,7 @@
 //! The blocking client. It also steers nodes of releases without `/api/v1`, through their unversioned routes.
 
 mod alerts;
+mod audit;
 mod cost;
 mod privacy;
 mod quotas;
@@ -8,6 +9,12 @@ mod restore;
 mod services;
 mod sessions;
 mod users;
+
+pub use self::audit::AuditClient;
+pub use self::cost::CostClient;
+pub use self::privacy::PrivacyClient;
+pub use self::sessions::UserSessionClient;
+pub use self::users::AccessClient;
 
 use crate::http::{HttpError, Response, Transport};
 use crate::{
@@ -105,6 +112,36 @@ impl Client {
     #[must_use]
     pub fn with_read_timeout(self, read_timeout: Duration) -> Client {
         Client { read_timeout, ..self }
+    }
+
+    /// The calls about users, roles, API tokens and revoked certificates.
+    #[must_use]
+    pub fn access(&self) -> AccessClient<'_> {
+        AccessClient(self)
+    }
+
+    /// The calls about the audit log.
+    #[must_use]
+    pub fn audit(&self) -> AuditClient<'_> {
+        AuditClient(self)
+    }
+
+    /// The calls about metering and cost.
+    #[must_use]
+    pub fn cost(&self) -> CostClient<'_> {
+        CostClient(self)
+    }
+
+    /// The calls about personal data.
+    #[must_use]
+    pub fn privacy(&self) -> PrivacyClient<'_> {
+        PrivacyClient(self)
+    }
+
+    /// The calls about the sessions of an application's users.
+    #[must_use]
+    pub fn user_sessions(&self) -> UserSessionClient<'_> {
+        UserSessionClient(self)
     }
 
     /// The cluster as the node sees it. Fails if the node is waiting for its peers.
@@ -245,6 +282,12 @@ impl Client {
         self.call_namespaces(Operation::DeleteNamespace, name, None).map(drop)
     }
 
+    /// What deleting or replacing a namespace would remove.
+    pub fn preview_namespace_loss(&self, name: &str) -> Result<crate::Reach> {
+        let patient = self.clone().with_read_timeout(WRITE_TIMEOUT + NAMESPACE_TIMEOUT);
+        decode(&patient.call_namespaces(Operation::PreviewNamespaceLoss, name, None)?)
+    }
+
     /// The running and the recently ended backup jobs.
     pub fn backups(&self) -> Result<crate::BackupList> {
         decode(&self.call_namespaces(Operation::ListBackups, "", None)?)
@@ -270,45 +313,9 @@ impl Client {
         self.call_namespaces(Operation::StopBackup, &id.to_string(), None).map(drop)
     }
 
-    /// What the audit log records and keeps.
-    pub fn audit_policy(&self) -> Result<crate::AuditPolicy> {
-        decode(&self.call_namespaces(Operation::GetAuditPolicy, "", None)?)
-    }
-
-    /// Turns the audit log on or off, or changes its retention.
-    pub fn update_audit_policy(&self, request: &crate::UpdateAuditPolicy) -> Result<crate::AuditPolicy> {
-        decode(&self.call_namespaces(Operation::UpdateAuditPolicy, "", Some(&encode(request)))?)
-    }
-
-    /// Adds an audit rule, and returns when every reachable node applies it.
-    pub fn add_audit_rule(&self, request: &crate::CreateAuditRule) -> Result<crate::AuditRule> {
-        decode(&self.call_namespaces(Operation::AddAuditRule, "", Some(&encode(request)))?)
-    }
-
-    /// Removes an audit rule.
-    pub fn remove_audit_rule(&self, id: u64) -> Result<()> {
-        self.call_namespaces(Operation::RemoveAuditRule, &id.to_string(), None).map(drop)
-    }
-
-    /// A page of the audit log.
-    pub fn query_audit(&self, query: &crate::AuditQuery) -> Result<crate::AuditPage> {
-        decode(&self.call_namespaces(Operation::QueryAudit, "", Some(&encode(query)))?)
-    }
-
-    /// A signed checkpoint of the audit log. The call waits for a leader if there is none.
-    pub fn audit_checkpoint(&self) -> Result<audit::Checkpoint> {
-        let patient = self.clone().with_read_timeout(WRITE_TIMEOUT);
-        decode(&patient.call_namespaces(Operation::GetAuditCheckpoint, "", None)?)
-    }
-
     /// The slow requests of all nodes.
     pub fn slow_requests(&self) -> Result<crate::SlowRequests> {
         decode(&self.clone().with_read_timeout(WRITE_TIMEOUT).call_namespaces(Operation::ListSlowRequests, "", None)?)
-    }
-
-    /// The public key that verifies checkpoints.
-    pub fn audit_key(&self) -> Result<crate::AuditKey> {
-        decode(&self.clone().with_read_timeout(WRITE_TIMEOUT).call_namespaces(Operation::GetAuditKey, "", None)?)
     }
 
     /// Calls an operation, or its unversioned route if the node has no `/api/v1`.

@@ -66,7 +66,9 @@ pub use alerts::{
 pub use backup::{BackupDamage, BackupFork, BackupGrace, BackupProof, ScheduleSettings};
 pub use backup::{BackupJob, BackupList, BackupSchedule, BackupState, PausedBackups, StartBackup};
 pub use check::{Comparison, ComparisonState, ShardComparison, SiteComparison};
-pub use client::{Client, ClientError, READ_TIMEOUT};
+pub use client::{
+    AccessClient, AuditClient, Client, ClientError, CostClient, PrivacyClient, READ_TIMEOUT, UserSessionClient,
+};
 pub use command::{Command, ScalingPolicy};
 pub use cost::{
     ADVICE_SECONDS_MAX, AdviceList, AdviceQuery, CostQuery, SetAmount, SetPrices, USAGE_RECORDS_MAX, UpdateMetering,

@@ -72,8 +72,12 @@ pub fn run(args: ListingArgs<NamespaceCommand>) -> Result<Output, Failure> {
             let preview =
                 || confirmation.reach(client, "The deletion removes:", |client| client.preview_namespace_loss(&name));
             // A tenant's admin gets the preview, but not the deletion.
-            let is_tenant =
-                || client.whoami().is_ok_and(|me| !me.manages.is_empty() && !me.rights.contains(&api::Right::Admin));
+            let is_tenant = || {
+                client
+                    .access()
+                    .whoami()
+                    .is_ok_and(|me| !me.manages.is_empty() && !me.rights.contains(&api::Right::Admin))
+            };
             if (confirm.dry_run || confirmation.asks()) && is_tenant() {
                 return Err(Failure::failed("deleting a namespace needs the right 'admin'"));
             }

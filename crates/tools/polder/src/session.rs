@@ -26,12 +26,12 @@ pub fn run(args: SessionArgs) -> Result<Output, Failure> {
         SessionCommand::Create(new) => create(&client, namespace, new)?,
         SessionCommand::Revoke { all: Some(user), except, .. } => {
             let request = RevokeAllUserSessions { namespace, user, except };
-            let done = call(&client, |client| client.revoke_all_user_sessions(&request))?;
+            let done = call(&client, |client| client.user_sessions().revoke_all(&request))?;
             Output { text: format!("Revoked {}.\n", counted(done.revoked, "session")), json: json!(done) }
         }
         SessionCommand::Revoke { handle, .. } => {
             let request = RevokeUserSession { namespace, id: None, handle };
-            let done = call(&client, |client| client.revoke_user_session(&request))?;
+            let done = call(&client, |client| client.user_sessions().revoke(&request))?;
             if done.revoked == 0 {
                 return Err(Failure::usage("no session has this handle; it may have ended already"));
             }
@@ -44,7 +44,7 @@ fn list(client: &Client, mut query: UserSessionQuery, limit: u32) -> Result<Outp
     let mut all = UserSessionPage::default();
     loop {
         query.limit = Some(PAGE_MAX.min(limit - all.sessions.len() as u32));
-        let page = call(client, |client| client.list_user_sessions(&query))?;
+        let page = call(client, |client| client.user_sessions().list(&query))?;
         all.sessions.extend(page.sessions);
         all.next = page.next;
         if all.next.is_none() || all.sessions.len() >= limit as usize {
@@ -55,7 +55,7 @@ fn list(client: &Client, mut query: UserSessionQuery, limit: u32) -> Result<Outp
 }
 
 fn show(client: &Client, request: &InspectUserSession) -> Result<Output, Failure> {
-    let found = call(client, |client| client.inspect_user_session(request))?;
+    let found = call(client, |client| client.user_sessions().inspect(request))?;
     let session = &found.session;
     let rows = [
         row([&"handle", &session.handle]),
@@ -83,7 +83,7 @@ fn create(client: &Client, namespace: Option<String>, new: NewSessionArgs) -> Re
         max_sessions: new.max_sessions,
         on_limit: if new.no_evict { OnSessionLimit::Refuse } else { OnSessionLimit::EvictOldest },
     };
-    let issued = call(client, |client| client.create_user_session(&request))?;
+    let issued = call(client, |client| client.user_sessions().create(&request))?;
     let rows = [row([&"id", &issued.id.0]), row([&"handle", &issued.session.handle])];
     let mut text = align(&rows).join("\n") + "\n\nThe id is secret, and cannot be shown again.\n";
     if issued.evicted > 0 {

@@ -7,16 +7,24 @@ use crate::{
 };
 use serde::Serialize;
 
-impl Client {
+/// The calls about metering and cost.
+#[derive(Clone, Copy, Debug)]
+pub struct CostClient<'a>(pub(super) &'a Client);
+
+impl CostClient<'_> {
     /// Whether the cluster meters, and its prices, bills and budgets.
-    pub fn cost_settings(&self) -> Result<CostSettings> {
+    pub fn settings(&self) -> Result<CostSettings> {
         // A linearizable read waits for a leader, as a write does.
-        decode(&self.clone().with_read_timeout(WRITE_TIMEOUT).call_namespaces(Operation::GetCostSettings, "", None)?)
+        decode(&self.0.clone().with_read_timeout(WRITE_TIMEOUT).call_namespaces(
+            Operation::GetCostSettings,
+            "",
+            None,
+        )?)
     }
 
     /// Turns metering on or off.
     pub fn set_metering(&self, enabled: bool) -> Result<CostSettings> {
-        decode(&self.call_namespaces(Operation::UpdateMetering, "", Some(&encode(&UpdateMetering { enabled })))?)
+        decode(&self.0.call_namespaces(Operation::UpdateMetering, "", Some(&encode(&UpdateMetering { enabled })))?)
     }
 
     /// Sets the price sheet that begins in a month, or removes it.
@@ -35,18 +43,18 @@ impl Client {
     }
 
     /// A month's usage and cost.
-    pub fn cost_report(&self, query: &CostQuery) -> Result<CostReport> {
-        decode(&self.call_namespaces(Operation::QueryCost, "", Some(&encode(query)))?)
+    pub fn report(&self, query: &CostQuery) -> Result<CostReport> {
+        decode(&self.0.call_namespaces(Operation::QueryCost, "", Some(&encode(query)))?)
     }
 
     /// Hourly records.
     pub fn usage(&self, query: &UsageQuery) -> Result<UsageList> {
-        decode(&self.call_namespaces(Operation::QueryUsage, "", Some(&encode(query)))?)
+        decode(&self.0.call_namespaces(Operation::QueryUsage, "", Some(&encode(query)))?)
     }
 
     /// Rightsizing advice.
     pub fn advice(&self, query: &AdviceQuery) -> Result<AdviceList> {
-        decode(&self.call_namespaces(Operation::QueryAdvice, "", Some(&encode(query)))?)
+        decode(&self.0.call_namespaces(Operation::QueryAdvice, "", Some(&encode(query)))?)
     }
 
     fn set_or_delete(
@@ -55,6 +63,6 @@ impl Client {
         name: &str,
         body: Option<&impl Serialize>,
     ) -> Result<CostSettings> {
-        decode(&self.call_namespaces(if body.is_some() { set } else { delete }, name, body.map(encode).as_deref())?)
+        decode(&self.0.call_namespaces(if body.is_some() { set } else { delete }, name, body.map(encode).as_deref())?)
     }
 }

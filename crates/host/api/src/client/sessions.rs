@@ -6,29 +6,33 @@ use crate::{
     RevokedUserSessions, UserSessionPage, UserSessionQuery, UserSessionWithData,
 };
 
-impl Client {
+/// The calls about the sessions of an application's users.
+#[derive(Clone, Copy, Debug)]
+pub struct UserSessionClient<'a>(pub(super) &'a Client);
+
+impl UserSessionClient<'_> {
     /// Creates a session.
-    pub fn create_user_session(&self, request: &CreateUserSession) -> Result<IssuedUserSession> {
-        decode(&self.call_namespaces(Operation::CreateUserSession, "", Some(&encode(request)))?)
+    pub fn create(&self, request: &CreateUserSession) -> Result<IssuedUserSession> {
+        decode(&self.0.call_namespaces(Operation::CreateUserSession, "", Some(&encode(request)))?)
     }
 
     /// A session and its data, by handle.
-    pub fn inspect_user_session(&self, request: &InspectUserSession) -> Result<UserSessionWithData> {
-        decode(&self.call_namespaces(Operation::InspectUserSession, "", Some(&encode(request)))?)
+    pub fn inspect(&self, request: &InspectUserSession) -> Result<UserSessionWithData> {
+        decode(&self.0.call_namespaces(Operation::InspectUserSession, "", Some(&encode(request)))?)
     }
 
     /// A page of sessions.
-    pub fn list_user_sessions(&self, query: &UserSessionQuery) -> Result<UserSessionPage> {
-        decode(&self.call_namespaces(Operation::ListUserSessions, "", Some(&encode(query)))?)
+    pub fn list(&self, query: &UserSessionQuery) -> Result<UserSessionPage> {
+        decode(&self.0.call_namespaces(Operation::ListUserSessions, "", Some(&encode(query)))?)
     }
 
     /// Revokes one session.
-    pub fn revoke_user_session(&self, request: &RevokeUserSession) -> Result<RevokedUserSessions> {
-        decode(&self.call_namespaces(Operation::RevokeUserSession, "", Some(&encode(request)))?)
+    pub fn revoke(&self, request: &RevokeUserSession) -> Result<RevokedUserSessions> {
+        decode(&self.0.call_namespaces(Operation::RevokeUserSession, "", Some(&encode(request)))?)
     }
 
     /// Revokes a user's sessions.
-    pub fn revoke_all_user_sessions(&self, request: &RevokeAllUserSessions) -> Result<RevokedUserSessions> {
-        decode(&self.call_namespaces(Operation::RevokeAllUserSessions, "", Some(&encode(request)))?)
+    pub fn revoke_all(&self, request: &RevokeAllUserSessions) -> Result<RevokedUserSessions> {
+        decode(&self.0.call_namespaces(Operation::RevokeAllUserSessions, "", Some(&encode(request)))?)
     }
 }

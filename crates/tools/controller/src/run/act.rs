@@ -104,11 +104,11 @@ fn set_backup(client: &Client, backup: Option<&Backup>) -> Result<()> {
 fn create_metrics_token(records: &Records<'_>, client: &Client) -> Result<()> {
     let user =
         CreateUser { name: METRICS_USER.to_owned(), password: None, roles: vec!["viewer".to_owned()], home: None };
-    match client.create_user(&user) {
+    match client.access().create_user(&user) {
         Err(ClientError::Api(error)) if error.code == ErrorCode::NameTaken => {}
         created => drop(created?),
     }
-    let token = client.create_api_token(&CreateApiToken {
+    let token = client.access().create_api_token(&CreateApiToken {
         user: user.name,
         label: "service-monitor".to_owned(),
         ttl_ms: None,

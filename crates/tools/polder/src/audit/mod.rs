@@ -20,7 +20,7 @@ pub fn run(args: AuditArgs) -> Result<ExitCode, Failure> {
     let client = || connection.client();
     let listing = if json { RecordFormat::Jsonl } else { RecordFormat::Text };
     let update = |change: UpdateAuditPolicy| {
-        let policy = call(&client()?, |client| client.update_audit_policy(&change))?;
+        let policy = call(&client()?, |client| client.audit().update_policy(&change))?;
         Ok::<_, Failure>(Output { text: table(&policy_rows(&policy)), json: json!(policy) })
     };
     let output = match command {
@@ -33,11 +33,11 @@ pub fn run(args: AuditArgs) -> Result<ExitCode, Failure> {
         }
         AuditCommand::Rule(command) => rule(&client()?, command)?,
         AuditCommand::Key => {
-            let key = call(&client()?, Client::audit_key)?;
+            let key = call(&client()?, |client| client.audit().key())?;
             Output { text: format!("{}\n", key.public_key), json: json!(key) }
         }
         AuditCommand::Checkpoint => {
-            print(&(call(&client()?, Client::audit_checkpoint)?.to_json() + "\n"));
+            print(&(call(&client()?, |client| client.audit().checkpoint())?.to_json() + "\n"));
             return Ok(ExitCode::SUCCESS);
         }
         AuditCommand::Query { filter, limit, format } => {
@@ -59,8 +59,8 @@ pub fn run(args: AuditArgs) -> Result<ExitCode, Failure> {
 }
 
 fn status(client: &Client) -> Result<Output, Failure> {
-    let policy = call(client, Client::audit_policy)?;
-    let log = call(client, |client| client.query_audit(&AuditQuery { limit: Some(0), ..AuditQuery::default() }))?;
+    let policy = call(client, |client| client.audit().policy())?;
+    let log = call(client, |client| client.audit().query(&AuditQuery { limit: Some(0), ..AuditQuery::default() }))?;
     let records = match log.head_seq.saturating_sub(log.base_seq) {
         0 => "none".to_owned(),
         count => format!("{count} ({} to {}), {}", log.base_seq + 1, log.head_seq, Size(log.bytes)),
@@ -86,15 +86,15 @@ fn rule(client: &Client, command: RuleCommand) -> Result<Output, Failure> {
     Ok(match command {
         RuleCommand::Add { namespace, keys, reads, writes } => {
             let rule =
-                call(client, |client| client.add_audit_rule(&CreateAuditRule { namespace, keys, reads, writes }))?;
+                call(client, |client| client.audit().add_rule(&CreateAuditRule { namespace, keys, reads, writes }))?;
             Output { json: json!(rule), text: render_rules(&[rule]) }
         }
         RuleCommand::List => {
-            let rules = call(client, Client::audit_policy)?.rules;
+            let rules = call(client, |client| client.audit().policy())?.rules;
             Output { text: render_rules(&rules), json: json!({ "rules": rules }) }
         }
         RuleCommand::Remove { id } => {
-            call(client, |client| client.remove_audit_rule(id))?;
+            call(client, |client| client.audit().remove_rule(id))?;
             Output::done(format!("Rule {id} is removed.\n"))
         }
     })

@@ -101,7 +101,7 @@ pub fn tail(
 fn follow_log(client: &Client, mut query: AuditQuery, out: &mut impl Write, format: RecordFormat) -> Result<(), Stop> {
     let mut is_failing = false;
     loop {
-        match client.query_audit(&query) {
+        match client.audit().query(&query) {
             Ok(page) => {
                 if query.cursor < Some(page.base_seq) {
                     eprintln!("polder: retention removed the records up to {} before they were read", page.base_seq);
@@ -225,7 +225,7 @@ impl Export<'_> {
 }
 
 fn fetch(client: &Client, query: &AuditQuery) -> Result<AuditPage, Failure> {
-    call(client, |client| client.query_audit(query))
+    call(client, |client| client.audit().query(query))
 }
 
 fn query_of(filter: FilterArgs) -> Result<AuditQuery, Failure> {
@@ -236,7 +236,7 @@ fn query_of(filter: FilterArgs) -> Result<AuditQuery, Failure> {
 }
 
 fn explain_no_records(client: &Client) {
-    let is_off = client.audit_policy().is_ok_and(|policy| !policy.enabled);
+    let is_off = client.audit().policy().is_ok_and(|policy| !policy.enabled);
     eprintln!(
         "No record matches.{}",
         if is_off { " The audit log is off; `polder audit enable` turns it on." } else { "" }

@@ -203,7 +203,7 @@ impl Kit {
         let (mut after, mut certified) = (0, 0);
         while map.cluster_version.allows(Feature::Privacy) {
             let query = ErasureQuery { subject: None, after, limit: None };
-            let page = call(client, |client| client.query_erasures(&query))?.erasures;
+            let page = call(client, |client| client.privacy().query_erasures(&query))?.erasures;
             let Some(last) = page.last() else { break };
             after = last.id;
             for erasure in page.iter().filter(|erasure| erasure.certificate.is_some()) {
@@ -216,7 +216,7 @@ impl Kit {
             self.list("certificates of erasure", &certified.to_string(), Some("erasures/"));
         }
         if map.audit.enabled || certified > 0 {
-            let key = call(client, Client::audit_key)?;
+            let key = call(client, |client| client.audit().key())?;
             self.bundle("public key of the audit log", &key.origin, "audit.pub", format!("{}\n", key.public_key));
         }
         if map.audit.enabled {

@@ -47,7 +47,7 @@ pub fn share_password_with_default(root: &ConnectionSettings, port: String, volu
 
 /// A password that an admin chose stays: only none at all, or root's previous one, is replaced.
 fn set_default_password(client: &Client, password: &str, previous: Option<&str>) -> Result<(), ClientError> {
-    let user = client.user(DEFAULT_USER)?;
+    let user = client.access().user(DEFAULT_USER)?;
     let replaces = match previous.filter(|previous| *previous != password) {
         _ if user.passwords == ["nopass"] => true,
         Some(previous) => is_accepted(client, Credentials::Password { user: user.name, password: previous.into() })?,
@@ -55,7 +55,7 @@ fn set_default_password(client: &Client, password: &str, previous: Option<&str>)
     };
     if replaces {
         let change = UpdateUser { password: Some(Secret(password.to_owned())), ..UpdateUser::default() };
-        client.update_user(DEFAULT_USER, &change)?;
+        client.access().update_user(DEFAULT_USER, &change)?;
     }
     Ok(())
 }
@@ -71,7 +71,7 @@ fn is_transient(error: &ClientError) -> bool {
 
 fn is_accepted(client: &Client, credentials: Credentials) -> Result<bool, ClientError> {
     let transport = Transport { credentials: Some(credentials), ..client.transport().clone() };
-    match client.clone().with_transport(transport).whoami() {
+    match client.clone().with_transport(transport).access().whoami() {
         Ok(_) => Ok(true),
         Err(ClientError::Api(error)) if error.code.status() == 401 => Ok(false),
         Err(error) => Err(error),
@@ -85,12 +85,12 @@ pub fn write_metrics_token(connection: &ConnectionArgs, file: &Path) -> Result<(
     if !stored.map_or(Ok(false), |token| call(client, |client| is_accepted(client, Credentials::Token(token))))? {
         let user =
             CreateUser { name: METRICS_USER.to_owned(), password: None, roles: vec!["viewer".to_owned()], home: None };
-        call(client, |client| match client.create_user(&user) {
+        call(client, |client| match client.access().create_user(&user) {
             Err(ClientError::Api(error)) if error.code == ErrorCode::NameTaken => Ok(()),
             created => created.map(drop),
         })?;
         let request = CreateApiToken { user: user.name, label: "container".to_owned(), ttl_ms: None };
-        write_public(file, &call(client, |client| client.create_api_token(&request))?.token.0)?;
+        write_public(file, &call(client, |client| client.access().create_api_token(&request))?.token.0)?;
     }
     print(&format!("{} holds a token of the user {METRICS_USER}.\n", file.display()));
     Ok(())

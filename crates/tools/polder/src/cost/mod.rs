@@ -36,23 +36,24 @@ pub fn run(args: GroupArgs<CostCommand>) -> Result<Output, Failure> {
         CostCommand::Budget { namespace, amount, edit } => budget(&client, namespace, amount, edit)?,
         CostCommand::Advise { since, min_size } => {
             let window_seconds = since.map(|since| u32::try_from(since.as_secs()).unwrap_or(u32::MAX));
-            let advice = call(&client, |client| client.advice(&AdviceQuery { window_seconds, min_bytes: min_size }))?;
+            let advice =
+                call(&client, |client| client.cost().advice(&AdviceQuery { window_seconds, min_bytes: min_size }))?;
             Output { text: text::advice(&advice), json: json!(advice) }
         }
     })
 }
 
 fn switch(client: &Client, enabled: bool) -> Result<Output, Failure> {
-    let settings = call(client, |client| client.set_metering(enabled))?;
+    let settings = call(client, |client| client.cost().set_metering(enabled))?;
     let text = if enabled { "Metering is on. See `polder cost report`.\n" } else { "Metering is off.\n" };
     Ok(Output { text: text.to_owned(), json: json!(settings) })
 }
 
 fn report(client: &Client, month: Option<Month>, listing: CostListingArgs) -> Result<Output, Failure> {
-    let report = call(client, |client| client.cost_report(&CostQuery { month, namespace: listing.namespace }))?;
+    let report = call(client, |client| client.cost().report(&CostQuery { month, namespace: listing.namespace }))?;
     let text = match listing.format {
         CostFormat::Csv => csv::report(&report),
-        CostFormat::Table if !call(client, Client::cost_settings)?.enabled => {
+        CostFormat::Table if !call(client, |client| client.cost().settings())?.enabled => {
             text::report(&report) + "\nMetering is off. `polder cost enable` turns it on.\n"
         }
         _ => text::report(&report),
@@ -63,7 +64,7 @@ fn report(client: &Client, month: Option<Month>, listing: CostListingArgs) -> Re
 fn usage(client: &Client, since: Duration, listing: CostListingArgs) -> Result<Output, Failure> {
     let from_ms = now().0.saturating_sub(millis(since));
     let query = UsageQuery { from_ms: Some(from_ms), until_ms: None, namespace: listing.namespace };
-    let list = call(client, |client| client.usage(&query))?;
+    let list = call(client, |client| client.cost().usage(&query))?;
     let text = if listing.format == CostFormat::Csv { csv::usage(&list) } else { text::usage(&list) };
     Ok(Output { text, json: json!(list) })
 }
@@ -71,9 +72,9 @@ fn usage(client: &Client, since: Duration, listing: CostListingArgs) -> Result<O
 fn prices(client: &Client, file: Option<&Path>, month: Option<Month>, edit: CostEditArgs) -> Result<Output, Failure> {
     let request = file.map(read_sheet).transpose()?.map(|sheet| SetPrices { sheet, currency: edit.currency });
     let settings = if request.is_some() || edit.remove {
-        call(client, |client| client.set_prices(month.unwrap_or_else(|| Month::of(now())), request.as_ref()))?
+        call(client, |client| client.cost().set_prices(month.unwrap_or_else(|| Month::of(now())), request.as_ref()))?
     } else {
-        call(client, Client::cost_settings)?
+        call(client, |client| client.cost().settings())?
     };
     Ok(Output { text: text::prices(&settings), json: json!(settings) })
 }
@@ -81,8 +82,8 @@ fn prices(client: &Client, file: Option<&Path>, month: Option<Month>, edit: Cost
 fn bill(client: &Client, amount: Option<String>, month: Option<Month>, edit: CostEditArgs) -> Result<Output, Failure> {
     let request = amount.map(|amount| SetAmount { amount, currency: edit.currency });
     let settings = match month.filter(|_| request.is_some() || edit.remove) {
-        Some(month) => call(client, |client| client.set_bill(month, request.as_ref()))?,
-        None => call(client, Client::cost_settings)?,
+        Some(month) => call(client, |client| client.cost().set_bill(month, request.as_ref()))?,
+        None => call(client, |client| client.cost().settings())?,
     };
     Ok(Output { text: text::bills(&settings), json: json!(settings) })
 }
@@ -95,14 +96,14 @@ fn budget(
 ) -> Result<Output, Failure> {
     let request = amount.map(|amount| SetAmount { amount, currency: edit.currency });
     if let Some(name) = namespace.as_ref().filter(|_| request.is_some() || edit.remove) {
-        let settings = call(client, |client| client.set_budget(name, request.as_ref()))?;
+        let settings = call(client, |client| client.cost().set_budget(name, request.as_ref()))?;
         let text = match settings.budgets.get(name) {
             Some(budget) => format!("{name} may cost {} a month.\n", text::amount(*budget, &settings.currency)),
             None => "The budget is removed.\n".to_owned(),
         };
         return Ok(Output { text, json: json!(settings) });
     }
-    let report = call(client, |client| client.cost_report(&CostQuery { month: None, namespace }))?;
+    let report = call(client, |client| client.cost().report(&CostQuery { month: None, namespace }))?;
     let budgets = report
         .namespaces
         .iter()

@@ -23,12 +23,13 @@ pub fn run(connection: &ConnectionArgs, command: ErasureCommand, as_json: bool) 
             let question =
                 format!("Erase {}, also from backups? This cannot be undone.", counted(subjects.len(), "subject"));
             let request = EraseSubjects { subjects, namespace };
-            let preview =
-                || confirmation.reach(&client, "The erasure deletes:", |client| client.preview_erasure(&request));
+            let preview = || {
+                confirmation.reach(&client, "The erasure deletes:", |client| client.privacy().preview_erasure(&request))
+            };
             if let Some(dry_run) = confirmation.check(&question, preview)? {
                 return Ok(dry_run);
             }
-            let begun = call(&client, |client| client.erase_subjects(&request))?.erasures;
+            let begun = call(&client, |client| client.privacy().erase_subjects(&request))?.erasures;
             if no_wait { Ok(listing(begun)) } else { wait(&client, &begun).map(certified) }
         }
         ErasureCommand::Erasures { certificate: Some(id), .. } => certificate(&connection.client()?, id),
@@ -40,7 +41,7 @@ pub fn run(connection: &ConnectionArgs, command: ErasureCommand, as_json: bool) 
 fn list(client: &Client, subject: Option<String>) -> Result<Vec<Erasure>, Failure> {
     let (mut query, mut all) = (ErasureQuery { subject, ..ErasureQuery::default() }, Vec::new());
     loop {
-        let page = call(client, |client| client.query_erasures(&query))?.erasures;
+        let page = call(client, |client| client.privacy().query_erasures(&query))?.erasures;
         let next = page.last().map(|last| last.id).filter(|_| page.len() == ERASURES_MAX);
         all.extend(page);
         let Some(after) = next else { return Ok(all) };
@@ -55,7 +56,7 @@ fn wait(client: &Client, begun: &[Erasure]) -> Result<Vec<Erasure>, Failure> {
     eprintln!("The erasure has begun. It can take minutes, and continues if you press Ctrl-C.");
     let (mut shown, mut answered_at) = (BTreeSet::new(), Instant::now());
     loop {
-        match client.query_erasures(&query) {
+        match client.privacy().query_erasures(&query) {
             Ok(ErasureList { erasures }) => {
                 answered_at = Instant::now();
                 let Some(open) = erasures.iter().find(|erasure| erasure.certificate.is_none()) else {
@@ -125,7 +126,8 @@ fn certified(erasures: Vec<Erasure>) -> Output {
 
 fn certificate(client: &Client, id: u64) -> Result<Output, Failure> {
     let query = ErasureQuery { subject: None, after: id - 1, limit: Some(1) };
-    let found = call(client, |client| client.query_erasures(&query))?.erasures.pop().filter(|found| found.id == id);
+    let found =
+        call(client, |client| client.privacy().query_erasures(&query))?.erasures.pop().filter(|found| found.id == id);
     let erasure = found.ok_or_else(|| Failure::usage(format!("there is no erasure {id}")))?;
     let Some(certificate) = &erasure.certificate else {
         let state = format!("{}{}", erasure.stage.name(), waiting(&erasure, ", waiting for "));

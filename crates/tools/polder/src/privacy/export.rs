@@ -77,7 +77,7 @@ impl Pages {
 fn page(client: &Client, request: &ExportSubject) -> Result<SubjectPage, ClientError> {
     let (began, mut shown, mut backoff) = (Instant::now(), String::new(), BACKOFF);
     loop {
-        match client.export_subject(request) {
+        match client.privacy().export_subject(request) {
             Err(ClientError::Api(error)) if error.retryable && began.elapsed() < PAGE_WAIT => {
                 if error.message != shown {
                     eprintln!("waiting: {}", stdx::escape(&error.message));

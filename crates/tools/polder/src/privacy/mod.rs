@@ -31,8 +31,9 @@ pub fn run(args: GroupArgs<PrivacyCommand>) -> Result<ExitCode, Failure> {
 }
 
 fn tag(client: &Client, TagArgs { namespace, key, subject, db }: TagArgs, remove: bool) -> Result<Output, Failure> {
-    let result =
-        call(client, |client| client.tag_key(&TagKey { namespace, db, key: Blob::Text(key), subject, remove }))?;
+    let result = call(client, |client| {
+        client.privacy().tag_key(&TagKey { namespace, db, key: Blob::Text(key), subject, remove })
+    })?;
     let text = match (remove, result.changed) {
         (false, true) => "The key is tagged.\n",
         (false, false) => "The key already has this tag.\n",

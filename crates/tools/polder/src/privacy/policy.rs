@@ -15,20 +15,20 @@ pub fn rule(client: &Client, command: Option<PrivacyRuleCommand>) -> Result<Outp
         PrivacyRuleCommand::Add { namespace, pattern, dry_run } => {
             return add_rule(client, &AddPrivacyRule { namespace, pattern }, dry_run);
         }
-        PrivacyRuleCommand::Remove { id } => call(client, |client| client.remove_privacy_rule(id))?,
+        PrivacyRuleCommand::Remove { id } => call(client, |client| client.privacy().remove_rule(id))?,
     }
-    call(client, Client::privacy_policy).map(|policy| rules(&policy))
+    call(client, |client| client.privacy().policy()).map(|policy| rules(&policy))
 }
 
 fn add_rule(client: &Client, request: &AddPrivacyRule, dry_run: bool) -> Result<Output, Failure> {
     if dry_run {
-        let reach = call(client, |client| client.preview_privacy_rule(request))?;
+        let reach = call(client, |client| client.privacy().preview_rule(request))?;
         let text = format!("The rule matches:\n{}This was a dry run; nothing was changed.\n", confirm::render(&reach));
         return Ok(Output { text, json: json!({ "dry_run": true, "reach": reach }) });
     }
-    let mut output = rules(&call(client, |client| client.add_privacy_rule(request))?);
+    let mut output = rules(&call(client, |client| client.privacy().add_rule(request))?);
     // The rule is added, whether or not the cluster can say what it matches.
-    if let Ok(reach) = client.preview_privacy_rule(request) {
+    if let Ok(reach) = client.privacy().preview_rule(request) {
         output.text += &format!("\nThe new rule matches:\n{}", confirm::render(&reach));
         output.json["reach"] = json!(reach);
     }
@@ -43,20 +43,21 @@ fn rules(policy: &PrivacyPolicy) -> Output {
 
 pub fn retention(client: &Client, command: Option<RetentionCommand>, as_json: bool) -> Result<Output, Failure> {
     let policy = match command.unwrap_or(RetentionCommand::List) {
-        RetentionCommand::List => call(client, Client::privacy_policy)?,
+        RetentionCommand::List => call(client, |client| client.privacy().policy())?,
         RetentionCommand::Set { namespace, pattern, max_age, confirm } => {
             let request = SetRetention { namespace, pattern, max_age_seconds: max_age.as_secs() };
             let confirmation = Confirmation { args: confirm, as_json };
             let heading =
                 format!("These keys, and later ones, are deleted within {}:", in_words(request.max_age_seconds));
-            let preview = || confirmation.reach(client, &heading, |client| client.preview_retention(&request));
+            let preview =
+                || confirmation.reach(client, &heading, |client| client.privacy().preview_retention(&request));
             if let Some(dry_run) = confirmation.check("Set this rule?", preview)? {
                 return Ok(dry_run);
             }
-            call(client, |client| client.set_retention(&request))?
+            call(client, |client| client.privacy().set_retention(&request))?
         }
         RetentionCommand::Remove { id } => {
-            call(client, |client| client.remove_retention(id).and_then(|()| client.privacy_policy()))?
+            call(client, |client| client.privacy().remove_retention(id).and_then(|()| client.privacy().policy()))?
         }
     };
     let mut rows = vec![row([&"id", &"namespace", &"pattern", &"longest life"])];
@@ -71,11 +72,11 @@ pub fn retention(client: &Client, command: Option<RetentionCommand>, as_json: bo
 
 pub fn hold(client: &Client, command: Option<HoldCommand>) -> Result<Output, Failure> {
     let policy = call(client, |client| match command.unwrap_or(HoldCommand::List) {
-        HoldCommand::List => client.privacy_policy(),
+        HoldCommand::List => client.privacy().policy(),
         HoldCommand::Add { subject, reason, namespace } => {
-            client.add_legal_hold(&AddLegalHold { subject, reason, namespace })
+            client.privacy().add_legal_hold(&AddLegalHold { subject, reason, namespace })
         }
-        HoldCommand::Remove { id } => client.remove_legal_hold(id).and_then(|()| client.privacy_policy()),
+        HoldCommand::Remove { id } => client.privacy().remove_legal_hold(id).and_then(|()| client.privacy().policy()),
     })?;
     let mut rows = vec![row([&"id", &"pseudonym", &"namespace", &"reason"])];
     rows.extend(

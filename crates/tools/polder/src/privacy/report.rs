@@ -8,7 +8,7 @@ use serde_json::json;
 use stdx::escape;
 
 pub fn run(client: &Client) -> Result<Output, Failure> {
-    let report = call(client, Client::privacy_report)?;
+    let report = call(client, |client| client.privacy().report())?;
     let mut lines = Vec::new();
     for namespace in &report.namespaces {
         lines.push(format!("Namespace {}", escape(&namespace.name)));

@@ -18,15 +18,16 @@ use stdx::{WallMs, escape};
 /// Runs the command.
 pub fn run(args: ListingArgs<UserCommand>) -> Result<Output, Failure> {
     let client = &args.connection.client()?;
-    let update =
-        |name: &str, request| call(client, |client| client.update_user(name, &request)).map(|user| show(&user));
+    let update = |name: &str, request| {
+        call(client, |client| client.access().update_user(name, &request)).map(|user| show(&user))
+    };
     Ok(match args.command.unwrap_or(UserCommand::List) {
         UserCommand::Create { name, roles, home, password } => {
             let request = CreateUser { name, password: password::read(&password)?, roles, home };
-            show(&call(client, |client| client.create_user(&request))?)
+            show(&call(client, |client| client.access().create_user(&request))?)
         }
         UserCommand::List => list_users(client)?,
-        UserCommand::Show { name } => show(&call(client, |client| client.user(&name))?),
+        UserCommand::Show { name } => show(&call(client, |client| client.access().user(&name))?),
         UserCommand::Grant { name, roles } => update(&name, UpdateUser { grant: roles, ..UpdateUser::default() })?,
         UserCommand::Revoke { name, roles } => update(&name, UpdateUser { revoke: roles, ..UpdateUser::default() })?,
         UserCommand::Home { name, namespace, remove } => {
@@ -36,20 +37,20 @@ pub fn run(args: ListingArgs<UserCommand>) -> Result<Output, Failure> {
         UserCommand::Disable { name } => update(&name, UpdateUser { enabled: Some(false), ..UpdateUser::default() })?,
         UserCommand::Enable { name } => update(&name, UpdateUser { enabled: Some(true), ..UpdateUser::default() })?,
         UserCommand::Delete { name } => {
-            call(client, |client| client.delete_user(&name))?;
+            call(client, |client| client.access().delete_user(&name))?;
             Output::done(format!("User {} is deleted.\n", escape(&name)))
         }
         UserCommand::Token(command) => token(client, command, args.json)?,
         UserCommand::Cert(command) => certificate(client, command)?,
-        UserCommand::Whoami => whoami(&call(client, Client::whoami)?),
+        UserCommand::Whoami => whoami(&call(client, |client| client.access().whoami())?),
     })
 }
 
 fn list_users(client: &Client) -> Result<Output, Failure> {
-    let list = call(client, Client::users)?;
+    let list = call(client, |client| client.access().users())?;
     let mut output = Output { text: render_list(&list.users), json: json!(list) };
     // A node of an earlier release does not list them.
-    let EtcdUserList { users, missing } = client.etcd_users().unwrap_or_default();
+    let EtcdUserList { users, missing } = client.access().etcd_users().unwrap_or_default();
     if !users.is_empty() {
         let rows = users.iter().map(|user| row([&user.name, &user.namespace]));
         let rows = Vec::from_iter([row([&"etcd user", &"namespace"])].into_iter().chain(rows));
@@ -73,7 +74,7 @@ fn warn_of_unknown(namespaces: &[String]) {
 }
 
 fn set_password(client: &Client, name: Option<String>, source: &PasswordArgs, add: bool) -> Result<Output, Failure> {
-    let me = call(client, Client::whoami)?;
+    let me = call(client, |client| client.access().whoami())?;
     let is_own = name.as_ref().is_none_or(|name| *name == me.name && !me.rights.contains(&Right::Admin));
     let name = name.unwrap_or(me.name);
     if is_own && (me.method != "password" || source.no_password || add) {
@@ -81,10 +82,12 @@ fn set_password(client: &Client, name: Option<String>, source: &PasswordArgs, ad
         return Err(Failure::usage(how));
     }
     match password::read(source)? {
-        Some(password) if is_own => call(client, |client| client.change_password(&ChangePassword { password }))?,
+        Some(password) if is_own => {
+            call(client, |client| client.access().change_password(&ChangePassword { password }))?
+        }
         password => {
             let request = UpdateUser { password, keep_passwords: Some(add), ..UpdateUser::default() };
-            call(client, |client| client.update_user(&name, &request))?;
+            call(client, |client| client.access().update_user(&name, &request))?;
         }
     }
     let done = if source.no_password { "removed" } else { "set" };
@@ -95,7 +98,8 @@ fn token(client: &Client, command: TokenCommand, as_json: bool) -> Result<Output
     match command {
         TokenCommand::Create { user, label, ttl } => {
             let ttl_ms = ttl.map(millis);
-            let created = call(client, |client| client.create_api_token(&CreateApiToken { user, label, ttl_ms }))?;
+            let created =
+                call(client, |client| client.access().create_api_token(&CreateApiToken { user, label, ttl_ms }))?;
             let ApiToken { id, user, expires_ms, .. } = &created.stored;
             if !as_json {
                 eprintln!("Token {id} of {user}; expires: {}. It cannot be shown again.", expiry(*expires_ms));
@@ -104,15 +108,15 @@ fn token(client: &Client, command: TokenCommand, as_json: bool) -> Result<Output
         }
         TokenCommand::List { user } => {
             let tokens = match user {
-                Some(name) => call(client, |client| client.user(&name))?.tokens,
-                None => call(client, Client::api_tokens)?.tokens,
+                Some(name) => call(client, |client| client.access().user(&name))?.tokens,
+                None => call(client, |client| client.access().api_tokens())?.tokens,
             };
             Ok(Output { text: render_tokens(&tokens), json: json!(ApiTokenList { tokens }) })
         }
         TokenCommand::Revoke { id } => {
             // Only the identifier of a whole token is sent.
             let id = id.trim().trim_start_matches("polder_api_").split('_').next().unwrap_or_default();
-            call(client, |client| client.revoke_api_token(id))?;
+            call(client, |client| client.access().revoke_api_token(id))?;
             Ok(Output::done(format!("Token {} is revoked.\n", escape(id))))
         }
     }
@@ -122,16 +126,16 @@ fn certificate(client: &Client, command: UserCertCommand) -> Result<Output, Fail
     match command {
         UserCertCommand::Revoke { certificate } => {
             let serial = serial_of(&certificate)?;
-            call(client, |client| client.revoke_certificate(&serial))?;
+            call(client, |client| client.access().revoke_certificate(&serial))?;
             Ok(Output::done(format!("The client certificate with serial number {} is revoked.\n", escape(&serial))))
         }
         UserCertCommand::Restore { certificate } => {
             let serial = serial_of(&certificate)?;
-            call(client, |client| client.restore_certificate(&serial))?;
+            call(client, |client| client.access().restore_certificate(&serial))?;
             Ok(Output::done(format!("The certificate with serial number {} is accepted again.\n", escape(&serial))))
         }
         UserCertCommand::List => {
-            let list = call(client, Client::revoked_certificates)?;
+            let list = call(client, |client| client.access().revoked_certificates())?;
             let rows = std::iter::once(row([&"serial"])).chain(list.serials.iter().map(|serial| row([serial])));
             Ok(Output { text: table(&Vec::from_iter(rows)), json: json!(list) })
         }

@@ -17,26 +17,26 @@ pub fn run(args: ListingArgs<RoleCommand>) -> Result<Output, Failure> {
                 return Err(Failure::usage("name the role's namespaces: --namespace NAME, or --namespace '*'"));
             }
             let request = CreateRole { name, rights: grants.rights, namespaces: grants.namespaces, rules };
-            show(&call(client, |client| client.create_role(&request))?)
+            show(&call(client, |client| client.access().create_role(&request))?)
         }
         RoleCommand::List => {
-            let list = call(client, Client::roles)?;
+            let list = call(client, |client| client.access().roles())?;
             Output { text: render_list(&list.roles), json: json!(list) }
         }
-        RoleCommand::Show { name } => show(&call(client, |client| client.role(&name))?),
+        RoleCommand::Show { name } => show(&call(client, |client| client.access().role(&name))?),
         RoleCommand::Set { name, grants, no_rights } => {
             let has_rules = grants.access.is_some() || !grants.rules.is_empty();
             let request = UpdateRole {
                 rules: has_rules
-                    .then(|| rules(client, &grants, &call(client, |client| client.role(&name))?.rules))
+                    .then(|| rules(client, &grants, &call(client, |client| client.access().role(&name))?.rules))
                     .transpose()?,
                 rights: Some(grants.rights).filter(|rights| no_rights || !rights.is_empty()),
                 namespaces: Some(grants.namespaces).filter(|names| !names.is_empty()),
             };
-            show(&call(client, |client| client.update_role(&name, &request))?)
+            show(&call(client, |client| client.access().update_role(&name, &request))?)
         }
         RoleCommand::Delete { name } => {
-            call(client, |client| client.delete_role(&name))?;
+            call(client, |client| client.access().delete_role(&name))?;
             Output::done(format!("Role {} is deleted.\n", stdx::escape(&name)))
         }
     })
@@ -59,7 +59,7 @@ fn access_rules(
         keys.push("*".to_owned());
         channels.extend(channels.is_empty().then(|| "*".to_owned()));
     }
-    let built_in = |name| call(client, |client| client.role(name)).map(|role| role.rules);
+    let built_in = |name| call(client, |client| client.access().role(name)).map(|role| role.rules);
     let (reader, writer) = (built_in("reader")?, built_in("writer")?);
     let (model, sign) = if access == DataAccess::Read { (&reader, "%R~") } else { (&writer, "~") };
     let mut rules: Vec<_> = keys.iter().map(|pattern| format!("{sign}{pattern}")).collect();
