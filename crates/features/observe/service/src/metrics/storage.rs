@@ -40,7 +40,7 @@ pub(super) async fn namespace_sizes(node: &Arc<Node>, metrics: &mut Registry) {
         return;
     }
     let measured = node.clone();
-    let sizes = tasks::blocking(move || measured.replica_bytes_by_namespace()).await;
+    let sizes = tasks::blocking(move || measured.replicas.bytes_by_namespace()).await;
     let map = node.shared.table().map.clone();
     let sizes = sizes.into_iter().filter_map(|(id, bytes)| Some((map.namespaces.get(&id)?.name.as_str(), bytes)));
     let help = "Approximate size of this node's replicas of the largest namespaces.";

@@ -94,7 +94,7 @@ impl Cluster for LiveCluster {
     }
 
     fn is_reachable(&self, node: u64) -> bool {
-        NodeId(node) == self.0.id || self.0.alive(NodeId(node))
+        NodeId(node) == self.0.id || self.0.membership.alive(NodeId(node))
     }
 
     fn is_held(&self, subject: &Subject) -> bool {
@@ -142,7 +142,7 @@ impl Cluster for LiveCluster {
     }
 
     async fn purge(&self, request: &PurgeRequest) -> BTreeMap<u64, PurgeReport> {
-        let reports = self.0.gather(&purging::PURGE, request).await.reports;
+        let reports = self.0.calls.gather(&purging::PURGE, request).await.reports;
         reports.into_iter().map(|(node, report)| (node.0, report)).collect()
     }
 
@@ -153,7 +153,7 @@ impl Cluster for LiveCluster {
     fn certified(&self, erasures: &[Erasure]) {
         for Erasure { id, pseudonym, namespace, .. } in erasures {
             let event = system_event("certify-erasure").in_namespace(namespace.as_deref().unwrap_or_default());
-            self.0.audit(event.with_key(pseudonym).with_detail(format!("erasure {id}")));
+            self.0.audit.record(event.with_key(pseudonym).with_detail(format!("erasure {id}")));
             tracing::info!(event = "erasure-certified", erasure = id, "certified an erasure");
         }
     }
