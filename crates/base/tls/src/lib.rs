@@ -7,7 +7,7 @@
 //!
 //! Invariants: ring is the only crypto provider; no setting turns verification off; an error names its file and never repeats a key.
 //!
-//! Not here: sockets, and when files are read again (`server::net`).
+//! Not here: sockets, and when files are read again (`host::net`).
 
 mod authorities;
 mod certificate;

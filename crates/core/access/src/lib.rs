@@ -14,7 +14,7 @@
 //! Invariants: pure data and functions; no clock, no I/O. A user that may do everything is decided on without looking at the
 //! command. Passwords and API tokens are kept only as hashes. `Users` is replaced only by one with a higher version.
 //!
-//! Not here: which user a connection is and the log of denials (`gateway`), throttling (`server`), where users are kept (`state`).
+//! Not here: which user a connection is and the log of denials (`gateway`), throttling (`host::login_limits`), where users are kept (`state`).
 
 mod api_token;
 mod auth_token;

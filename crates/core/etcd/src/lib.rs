@@ -12,8 +12,7 @@
 //! **Invariant**: nothing here knows a connection, a runtime or a keyspace. Byte fields are `bytes::Bytes`, so that decoding a
 //! message from `Bytes` copies no value. Messages nest at most 100 deep; prost refuses more.
 //!
-//! **Not here**: the services' traits (crate `server`, which compiles them from the same definitions) and what requests mean
-//! (crate `state`).
+//! **Not here**: serving the methods (crate `port-etcd`) and what requests mean (crate `state`).
 
 mod error;
 

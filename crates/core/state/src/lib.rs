@@ -16,7 +16,7 @@
 //! effect that a client could see; an `EngineError` is never a reply (it is local to this node, whose replica is then
 //! quarantined).
 //!
-//! Not here: ACL checks, connection state and MULTI's queue (crate `node`), the command table (crate `command`), and
+//! Not here: ACL checks, connection state and MULTI's queue (crate `gateway`), the command table (crate `command`), and
 //! when an entry is committed. The bytes of every record are drawn in docs/internals/keyspace-layout.md.
 
 pub mod conversion;

@@ -1,7 +1,7 @@
 //! The admin API under `/api/v1/`: its operations, bodies and errors, its OpenAPI description, and a blocking client.
 //!
 //! ```text
-//!   polder ─▶ Client ─▶ http ═══▶ server::admin ─▶ Operation::route ─▶ parse_body ─▶ handler
+//!   polder ─▶ Client ─▶ http ═══▶ port-http ─▶ Operation::route ─▶ parse_body ─▶ handler
 //!
 //!   the table of operations + the types of their bodies ─▶ openapi()
 //! ```
@@ -11,7 +11,7 @@
 //!
 //! Doc comments on the body types become the descriptions in the OpenAPI document.
 //!
-//! Not here: serving requests (`server`), and what a command does to the cluster map (`cluster`).
+//! Not here: serving requests (`port-http` and the features), and what a command does to the cluster map (`cluster`).
 
 mod access;
 mod alerts;

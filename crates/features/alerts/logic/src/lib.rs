@@ -13,7 +13,7 @@
 //! Invariants: no clock, randomness or I/O. Ledgers merge in any order to the same result. An episode is offered to the other nodes
 //! before it is notified, so its notifications have the same IDs whichever node sends them.
 //!
-//! Not here: where thresholds and silences are stored (`cluster`), measuring facts and sending requests (`server`).
+//! Not here: where thresholds and silences are stored (`cluster`), measuring facts and sending requests (`feature-alerts`).
 
 mod alerter;
 mod credentials;

@@ -11,7 +11,7 @@
 //! view was behind. An index is a revision of the namespace, so all nodes share one numbering.
 //!
 //! Invariants: a result never changes without its index rising. A check's status gets worse only when two members agree, unless
-//! there is only one. Not here: HTTP and DNS (`consul`, `dns`), and sockets for probes (`server`).
+//! there is only one. Not here: HTTP and DNS (`consul`, `dns`), and sockets for probes (`feature-discovery`).
 
 mod catalog;
 mod error;

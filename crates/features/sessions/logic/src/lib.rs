@@ -18,7 +18,7 @@
 //!   therefore never returns.
 //! - A record and its data are created and deleted together, and a record has an index entry that is due no later than it expires.
 //!
-//! Not here: HTTP, JSON and the audit log (`server`), and the lock sessions of Consul's API (`registry`).
+//! Not here: HTTP, JSON and the audit log (`feature-sessions`), and the lock sessions of Consul's API (`registry`).
 
 mod authorize;
 mod create;

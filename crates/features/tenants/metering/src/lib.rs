@@ -10,7 +10,7 @@
 //! - A batch is in the journal or in the records, never in both, and never twice. Only usage that a writer has not flushed can be lost.
 //! - Money is an integer. Every total is the sum of the amounts below it, and a divided bill adds up to the bill.
 //!
-//! Not here: counting requests (`tenancy`), measuring replicas and serving the API (`server`).
+//! Not here: counting requests (`tenancy`), measuring replicas and serving the API (`feature-tenants`).
 
 mod advice;
 mod calendar;

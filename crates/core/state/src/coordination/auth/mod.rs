@@ -12,7 +12,7 @@
 //! A cluster user's permissions come with the request (`Caller::Granted`). They apply whether or not authentication is
 //! enabled.
 //!
-//! Not here: password verification, which is slow, and token expiry (crate `server`).
+//! Not here: password verification, which is slow, and token expiry (crate `port-etcd`).
 
 mod asker;
 mod change;
