@@ -1,7 +1,7 @@
 //! The admin API under `/api/v1/`: its operations, bodies and errors, its OpenAPI description, and a blocking client.
 //!
 //! ```text
-//!   polder ─▶ Client ─▶ http ═══▶ server::admin ─▶ Operation::route ─▶ parse_body ─▶ handler
+//!   polder ─▶ Client ─▶ http ═══▶ port-http ─▶ Operation::route ─▶ parse_body ─▶ handler
 //!
 //!   the table of operations + the types of their bodies ─▶ openapi()
 //! ```
@@ -11,7 +11,7 @@
 //!
 //! Doc comments on the body types become the descriptions in the OpenAPI document.
 //!
-//! Not here: serving requests (`server`), and what a command does to the cluster map (`cluster`).
+//! Not here: serving requests (`port-http` and the features), and what a command does to the cluster map (`cluster`).
 
 mod access;
 mod alerts;
@@ -66,7 +66,9 @@ pub use alerts::{
 pub use backup::{BackupDamage, BackupFork, BackupGrace, BackupProof, ScheduleSettings};
 pub use backup::{BackupJob, BackupList, BackupSchedule, BackupState, PausedBackups, StartBackup};
 pub use check::{Comparison, ComparisonState, ShardComparison, SiteComparison};
-pub use client::{Client, ClientError, READ_TIMEOUT};
+pub use client::{
+    AccessClient, AuditClient, Client, ClientError, CostClient, PrivacyClient, READ_TIMEOUT, UserSessionClient,
+};
 pub use command::{Command, ScalingPolicy};
 pub use cost::{
     ADVICE_SECONDS_MAX, AdviceList, AdviceQuery, CostQuery, SetAmount, SetPrices, USAGE_RECORDS_MAX, UpdateMetering,
@@ -118,7 +120,7 @@ pub use service::{
     SERVICE_PAGE_BYTES, SERVICE_PAGE_MAX, SERVICE_TAGS_SHOWN_MAX, ServiceCheck, ServiceConsistency, ServiceDetail,
     ServiceHealth, ServiceInstance, ServiceList, ServiceQuery, ServiceSummary, SetMaintenance,
 };
-pub use session::{BeginOidcLogin, CreateSession, NewSession, OidcCallback, OidcRedirect, SESSION_HEADER, Session};
+pub use session::{BeginOidcLogin, CreateSession, LoginStatus, NewSession, OidcCallback, OidcRedirect, SESSION_HEADER};
 pub use site::{Conditions, Site, SiteOutage, SitePeer, SiteState};
 pub use slow::{SlowRequest, SlowRequests, Stage};
 pub use standby::{

@@ -39,7 +39,10 @@ impl Forming {
 fn can_batch(work: &Work) -> bool {
     match work {
         Work::Single(command) | Work::Blocking { command, .. } => {
-            command.spec.has_keys() || (spans_namespace(command) && !command.spec.has(Trait::SlotCursor) && !command.spec.has(Trait::Configures))
+            command.spec.has_keys()
+                || (spans_namespace(command)
+                    && !command.spec.has(Trait::SlotCursor)
+                    && !command.spec.has(Trait::Configures))
         }
         work => matches!(work, Work::Transaction { watched: false, .. }),
     }
