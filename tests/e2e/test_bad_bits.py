@@ -131,7 +131,7 @@ def damage_all(system, model):
     read_until_plan_says(system, model, "empty it with `polder cluster recover`")
     for said in (run(system, "cluster", "plan"), " ".join(system.admin(0, "doctor")[1].split())):
         assert lost in said
-        assert "--replace --at TIME" in said
+        assert "prints the command that restores it" in said
 
 
 def test_a_shard_without_an_intact_replica_is_restored(system, tmp_path):

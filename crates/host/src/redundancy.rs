@@ -4,10 +4,11 @@
 //! has one copy of its data until an operator asks for more.
 
 use crate::Node;
-use cluster::{AdminCommand, ClusterMap, NamespaceSettings};
+use cluster::{AdminCommand, ClusterMap, NamespaceRecord, NamespaceSettings};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use stdx::{NodeId, ShardId};
 
 /// The fewest replicas with which a shard survives the loss of a node.
 const REPLICAS_SAFE: usize = 3;
@@ -43,6 +44,25 @@ pub fn warning(map: &ClusterMap) -> Option<String> {
     ))
 }
 
+/// Whether this node reaches a majority of the system shard, without which no remedy is accepted.
+pub fn has_majority(node: &Node) -> bool {
+    node.shared.table().map.shards.get(&ShardId::SYSTEM.0).is_some_and(|system| {
+        2 * system.replicas.iter().filter(|id| node.alive(NodeId(**id))).count() > system.replicas.len()
+    })
+}
+
+/// The namespaces that an operator has given fewer replicas than `default` has, if they account for all under-replicated shards.
+pub fn deliberate(map: &ClusterMap) -> Option<BTreeSet<&str>> {
+    let is_safe = |namespace: &NamespaceRecord| usize::from(namespace.replication_factor) >= REPLICAS_SAFE;
+    map.namespace("default").filter(|(_, namespace)| is_safe(namespace))?;
+    let chosen = |shard: u32| {
+        let namespace = map.namespaces.get(&map.shards.get(&shard)?.namespace)?;
+        (!is_safe(namespace) && namespace.sites.is_none() && namespace.parent.is_none())
+            .then_some(namespace.name.as_str())
+    };
+    under_replicated(map).into_iter().map(chosen).collect::<Option<BTreeSet<_>>>().filter(|names| !names.is_empty())
+}
+
 /// Logs the warning when it begins to apply, when its remedy changes, and now and then while it lasts.
 pub async fn log_warnings(node: Arc<Node>) {
     let mut logged: Option<(String, Instant)> = None;
@@ -66,6 +86,12 @@ fn usable_nodes(map: &ClusterMap) -> usize {
 
 /// What brings the under-replicated shards to three replicas, if there are any.
 pub fn remedy(map: &ClusterMap) -> Option<String> {
+    if let Some(names) = deliberate(map) {
+        let names = Vec::from_iter(names).join(", ");
+        return Some(format!(
+            "That is the setting of {names}; `polder cluster replicas {REPLICAS_SAFE} --namespace NAME` would change it."
+        ));
+    }
     let shards = under_replicated(map);
     let namespaces = shards.iter().filter_map(|id| map.namespaces.get(&map.shards.get(id)?.namespace));
     let too_low = namespaces.filter(|namespace| usize::from(namespace.replication_factor) < REPLICAS_SAFE);
@@ -121,6 +147,15 @@ mod tests {
             map.nodes.entry(3).and_modify(|node| node.role = role);
             assert_eq!(warning(&map), None, "a {role} node holds no data");
         }
+    }
+
+    #[test]
+    fn a_namespace_that_was_given_one_replica_is_named_and_not_ordered_to_grow() {
+        let mut map = grown(3, 3);
+        map.namespaces.get_mut(&2).unwrap().replication_factor = 1;
+        map.shards.get_mut(&2).unwrap().replicas.truncate(1);
+        assert!(remedy(&map).unwrap().starts_with("That is the setting of cluster;"));
+        assert_eq!(deliberate(&grown(1, 3)), None);
     }
 
     #[test]

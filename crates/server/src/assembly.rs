@@ -6,6 +6,7 @@ use super::listeners::{Entrance, Listeners};
 use super::{Server, Signals, Threads, keep_time, start_flusher, stateless, watch_engine};
 use crate::features::Features;
 use access::Users;
+use cluster::directories::Return;
 use config::Config;
 use encryption::Keys;
 use gateway::{Gateway, HotSpots, Port, ProcessInfo, RequestMetrics, Settings};
@@ -87,8 +88,10 @@ pub(super) fn start(mut config: Config, signals: &Signals) -> Result<Server, Sta
     let keys: Arc<dyn Keys> = node_keys.clone();
     let opening_since = clock::now();
     let (mut logs, recovered) = open_logs(&config, &data, &keys)?;
-    let (store, mut booted) = open_state(&config, &data, &keys, &recovered, &entrance)?;
-    booted.discard(|shard| returning.as_ref().is_some_and(|decided| !decided.kept.contains(shard.0)));
+    let (store, mut booted) = open_state(&config, &data, &keys, &recovered, returning.as_ref(), &entrance)?;
+    if let Some(decided) = &returning {
+        directory::discard(&mut booted, decided, recovered.iter().map(|(_, log)| log));
+    }
     log_recovery(&booted, &recovered, clock::now().since(opening_since));
     // Whole numbers of JSON are exact up to 53 bits.
     config.advertise.engine = engine_number(&store, secret()? >> 11 | 1)?;
@@ -276,6 +279,7 @@ fn open_state(
     data: &DataDir,
     keys: &Arc<dyn Keys>,
     recovered: &[OpenedLog],
+    returning: Option<&Return>,
     entrance: &Entrance<'_>,
 ) -> Result<(Store, Boot), StartError> {
     let is_rebuildable = is_replicated(config, data);
@@ -288,7 +292,7 @@ fn open_state(
             }
             checked => checked?,
         }
-        let (store, boot) = try_open_state(config, data, keys, recovered)?;
+        let (store, boot) = try_open_state(config, data, keys, recovered, returning)?;
         data.check_logs_can_be_rebuilt(config.node, &store, &boot, &logs)?;
         Ok((store, boot))
     };
@@ -309,7 +313,7 @@ fn open_state(
         },
     };
     data.set_aside_engine(&why)?;
-    try_open_state(config, data, keys, recovered)
+    try_open_state(config, data, keys, recovered, returning)
 }
 
 fn try_open_state(
@@ -317,8 +321,12 @@ fn try_open_state(
     data: &DataDir,
     keys: &Arc<dyn Keys>,
     recovered: &[OpenedLog],
+    returning: Option<&Return>,
 ) -> Result<(Store, Boot), StartError> {
     let store = open_store(config, data, keys, entropy())?;
+    if let Some(Return { adopted: Some(map), kept, .. }) = returning {
+        data.adopt_history(&store, map, kept)?;
+    }
     let map = load_map(&store, config, data)?;
     let origin = match data.stage() {
         Stage::Bootstrapping => Origin::Bootstrap,

@@ -31,7 +31,8 @@ pub async fn confirm_identity(
     listener: &Listener,
     reason: &WaitReason,
 ) -> Result<Option<Return>, StartError> {
-    let hello = Hello { asks_only: true, keeps_ledger: !found.was_lost, ..hello.clone() };
+    let (keeps_ledger, wants_map) = (!found.was_lost, config.accepts_rollback);
+    let hello = Hello { asks_only: true, keeps_ledger, wants_map, ..hello.clone() };
     let (begun, map) = (Instant::now(), data.last_map());
     let round = async || -> Round<Option<Return>> {
         let responses = query_all(config, listener.transport(), &config.peers, &hello).await;
@@ -39,7 +40,8 @@ pub async fn confirm_identity(
             Some(Refused { why, .. }) if begun.elapsed() >= identity_grace(config) => Err(StartError::Refused(why)),
             Some(Refused { why, .. }) => responses.keep_waiting(why),
             None => {
-                let verdict = found.ledger.judge(&responses.testimonies(), map.as_ref(), config.accepts_rollback);
+                let rollback = config.accepts_rollback.then_some(&responses.maps);
+                let verdict = found.ledger.judge(&responses.testimonies(), map.as_ref(), rollback);
                 data.mark_redundant(matches!(&verdict, Verdict::Refuse(outdated) if outdated.is_redundant()));
                 follow(verdict, &responses)
             }
@@ -54,9 +56,13 @@ fn follow(verdict: Verdict, responses: &Responses) -> Round<Option<Return>> {
         Verdict::Return(decided) => Some(decided),
         Verdict::Refuse(outdated) => return Err(StartError::Refused(outdated.to_string())),
         Verdict::Wait(nodes) => {
+            let has_removed = |theirs: &Hello| !theirs.member && theirs.map_version > 0;
+            if nodes.iter().all(|node| responses.hellos.get(node).is_some_and(has_removed)) {
+                return Err(StartError::Removed);
+            }
             let nodes = nodes.iter().map(|node| format!("n{node}")).collect::<Vec<_>>().join(", ");
             return responses.keep_waiting(format!(
-                "this data_dir is an old copy; waiting for {nodes}, to learn whether their replicas were rolled back with it"
+                "this data_dir is an old copy, or of another side of a fork; waiting for {nodes}, to learn which replicas it may keep"
             ));
         }
     };

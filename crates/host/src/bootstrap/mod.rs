@@ -37,7 +37,7 @@ use crate::error::StartError;
 use crate::link::{LinkError, RetryLog, handshake, read_hello};
 use crate::net::{ConnectError, Listener, Stream, Transport, connect};
 use bytes::BytesMut;
-use cluster::directories::{Ledger, Testimony};
+use cluster::directories::{Ledger, PeerMaps, Testimony};
 use cluster::{ClusterMap, ClusterVersion, NodeRecord, PeerMessage, Refused};
 use config::{Config, Join};
 use parking_lot::Mutex;
@@ -64,6 +64,10 @@ const NO_MEMBER: &str = "no member of the cluster that this node is to join has 
 /// Why an empty directory waits although its peers answer.
 const TWO_CLUSTERS: &str = "the peers belong to different clusters of the same name: correct the addresses, or give each \
                             node its own data_dir";
+
+/// Why it waits although they are of one cluster: it could start from the map of one side, and be rebuilt by the other.
+const TWO_SIDES: &str =
+    "the cluster's history has forked, and nodes of both sides run: stop those of the side that you discard";
 
 /// Peers may briefly reject a restarted node, until they notice that its previous process has died. After this many
 /// election timeouts the rejection is final.
@@ -161,6 +165,9 @@ async fn empty_directory_round(
             query_all(config, transport, &config.peers, &Hello { wall: clock::wall(), ..hello.clone() }).await;
         if responses.are_of_two_clusters() {
             return responses.keep_waiting(TWO_CLUSTERS);
+        }
+        if Testimony::are_forked(responses.testimonies().iter()) {
+            return responses.keep_waiting(TWO_SIDES);
         }
         let level = cluster_version(config.cluster_version_max, &responses.hellos)?;
         let (decision, joined) = match evaluate(config.node.0, config.peers.keys(), directory, &responses.statuses()) {
@@ -268,7 +275,7 @@ type Nodes = BTreeMap<u64, NodeRecord>;
 struct Responses {
     hellos: BTreeMap<u64, Hello>,
     /// The cluster maps of the peers that count this node as a member.
-    maps: Vec<ClusterMap>,
+    maps: PeerMaps,
     /// The addresses that gave no usable answer.
     failures: Vec<Failure>,
 }
@@ -326,9 +333,9 @@ impl Responses {
     fn admission(&self, config: &Config, initial_members: &Directories) -> Result<Joined, Refused> {
         let me = config.node.0;
         if let Some(map) =
-            self.maps.iter().filter(|map| map.lists(me, config.advertise.role)).max_by_key(|map| map.version)
+            self.maps.values().filter(|map| map.lists(me, config.advertise.role)).max_by_key(|map| map.version)
         {
-            return Ok(Joined { version: map.version, map: Some(map.clone()) });
+            return Ok(Joined { version: map.version, map: Some(ClusterMap::clone(map)) });
         }
         if let Some(refused) = self.refused() {
             return Err(refused);
@@ -381,7 +388,7 @@ async fn query_each(
     while let Some(done) = asking.join_next().await {
         match done {
             Ok(Ok((hello, map))) => {
-                responses.maps.extend(map);
+                responses.maps.extend(map.map(|map| (hello.node.0, Arc::new(map))));
                 responses.hellos.insert(hello.node.0, hello);
             }
             Ok(Err(failure)) => responses.failures.push(failure),
@@ -403,7 +410,7 @@ fn query_hello(config: &Config, status: DirectoryStatus) -> Hello {
     }
 }
 
-/// Returns a peer's `Hello`, and its cluster map if this node is applying and the peer counts it as a member.
+/// Returns a peer's `Hello`, and its cluster map if this node applies or wants it, and the peer counts this node as a member.
 async fn query(
     mut stream: Stream,
     hello: &Hello,
@@ -412,7 +419,7 @@ async fn query(
     let answer = async {
         let mut buffer = BytesMut::new();
         let (theirs, _) = handshake(&mut stream, &mut buffer, hello, expected).await?;
-        let gives_map = hello.applies.is_some() && theirs.member;
+        let gives_map = (hello.applies.is_some() || hello.wants_map) && theirs.member;
         let map = if gives_map { read_map(&mut stream, &mut buffer).await } else { None };
         Ok((theirs, map))
     };
@@ -443,13 +450,15 @@ async fn answer_handshakes(
     listener: &Listener,
 ) -> Infallible {
     let testimony = ledger.map(|ledger| Box::new(Testimony { ledger: ledger.clone(), joined: 0 }));
-    let hello = query_hello(config, status);
+    let (hello, may_change_sides) = (query_hello(config, status), config.accepts_rollback);
     let connection = |mut stream: Stream| {
         let (mut hello, offer, testimony) = (hello.clone(), Offer::of(config), testimony.clone());
         async move {
             let (mut out, mut buffer) = (Vec::new(), BytesMut::new());
             let Ok(theirs) = read_hello(&mut stream, &mut buffer).await else { return };
-            hello.testimony = testimony.filter(|_| theirs.keeps_ledger && hello.agree(&theirs).is_ok());
+            // The ledger would stop the running nodes of the side that this node is about to join. They dial again once it runs.
+            let testifies = theirs.keeps_ledger && (theirs.asks_only || !may_change_sides);
+            hello.testimony = testimony.filter(|_| testifies && hello.agree(&theirs).is_ok());
             if hello.encode_into(&mut out).is_ok() {
                 // The other node asks again if this is lost.
                 let _ = stream.write_all(&out).await;

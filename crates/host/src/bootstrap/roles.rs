@@ -40,11 +40,11 @@ async fn apply(
     let (applies, token) = (Some(config.advertise.clone()), config.join.token.clone());
     let hello = Hello { applies, token, wall: clock::wall(), ..query_hello(config, status.clone()) };
     let responses = query_all(config, transport, &config.peers, &hello).await;
-    let listing = responses.maps.iter().filter(|map| map.is_gateway(config.node.0));
+    let listing = responses.maps.values().filter(|map| map.is_gateway(config.node.0));
     if let Some(map) = listing.max_by_key(|map| map.version) {
         let initial_members = member.directory_status.initial_members.clone();
         let status = DirectoryStatus { bootstrapped: true, initial_members, cluster_version, ..status.clone() };
-        return Ok(ControlFlow::Break((map.clone(), status)));
+        return Ok(ControlFlow::Break((ClusterMap::clone(map), status)));
     }
     match responses.refused() {
         Some(Refused { is_final: true, why }) => Err(StartError::Refused(why)),

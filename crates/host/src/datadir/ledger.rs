@@ -1,12 +1,13 @@
 //! `lineage.json`: the directory's [`Ledger`].
 
-use super::{DataDir, LEDGER, Stage, write_atomically};
+use super::{DataDir, JOINED, LEDGER, SideFile, Stage, USERS_RECORD, save_map, save_map_copy, write_atomically};
 use crate::error::StartError;
 use cluster::ClusterMap;
 use cluster::directories::{Ledger, Return, Shards};
 use std::io;
 use std::path::Path;
 use stdx::NodeId;
+use storage::Store;
 
 /// A directory's ledger, as a start finds it.
 #[derive(Debug)]
@@ -75,6 +76,29 @@ impl DataDir {
         Ok(())
     }
 
+    /// Deletes everything of the directory's history but the replicas of `kept`, and gives it the map of its peers. A copy must have
+    /// been set aside.
+    ///
+    /// The order makes an interrupted call safe to repeat: a replica is never left beside a map that gives its number another meaning.
+    /// Until `begin_epoch` has saved the ledger, those peers refuse all links.
+    ///
+    /// # Errors
+    /// Of the engine or the file system.
+    pub fn adopt_history(&self, store: &Store, map: &ClusterMap, kept: &Shards) -> Result<(), StartError> {
+        for replica in store.replicas().iter().filter(|replica| !kept.contains(replica.shard().0)) {
+            store.remove_replica(replica.shard())?;
+        }
+        store.remove_local(USERS_RECORD)?;
+        save_map(store, map)?;
+        let replace_files = || {
+            let side_files = SideFile::ALL.map(|file| self.path.join(file.name));
+            side_files.iter().filter(|path| path.exists()).try_for_each(std::fs::remove_file)?;
+            write_atomically(&self.path.join(JOINED), &map.to_json())?;
+            save_map_copy(&self.path, map)
+        };
+        replace_files().map_err(|error| StartError::Directory { path: self.path.clone(), error })
+    }
+
     /// The last cluster map that the directory had, if its copy is intact.
     #[must_use]
     pub fn last_map(&self) -> Option<ClusterMap> {
@@ -85,4 +109,41 @@ impl DataDir {
 /// Saves a ledger durably.
 pub(crate) fn save_ledger(data_dir: &Path, ledger: &Ledger) -> io::Result<()> {
     write_atomically(&data_dir.join(LEDGER), &ledger.to_json())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::{load_map, load_users, save_users};
+    use super::*;
+    use cluster::{NodeRecord, bootstrap};
+    use config::{Sources, load};
+    use std::sync::Arc;
+    use stdx::ShardId;
+    use storage::{Applied, MemEngine, StoreOptions};
+
+    #[test]
+    fn only_the_kept_replicas_outlast_the_adoption_of_another_history() {
+        let dir = tempfile::tempdir().unwrap();
+        let overrides = vec![("data_dir".to_owned(), dir.path().display().to_string())];
+        let config = load(&Sources { overrides, ..Sources::default() }).unwrap();
+        let data = DataDir::open(&config, 1, 5).unwrap();
+        let store = Store::open(Arc::new(MemEngine::new()), StoreOptions::default()).unwrap();
+        let theirs = bootstrap([(1, NodeRecord::at("n1", [1, 2, 3, 4, 5]))].into(), 1);
+        let ours = ClusterMap { version: 9, ..theirs.clone() };
+        save_map(&store, &ours).unwrap();
+        save_map_copy(dir.path(), &ours).unwrap();
+        save_users(&store, &access::Users::default()).unwrap();
+        store.create_replicas(&[0, 2, 7].map(|shard| (ShardId(shard), Applied::default()))).unwrap();
+        let events = dir.path().join(SideFile::EVENTS.name);
+        std::fs::write(&events, "").unwrap();
+
+        let copy = data.set_aside_copy().unwrap();
+        data.adopt_history(&store, &theirs, &Shards::Only([2].into())).unwrap();
+        assert_eq!(Vec::from_iter(store.replicas().iter().map(|replica| replica.shard())), [ShardId(2)]);
+        assert_eq!(*load_map(&store, &config, &data).unwrap(), theirs);
+        assert_eq!(data.last_map(), Some(theirs));
+        assert!(load_users(&store).unwrap().is_none() && !events.exists());
+        assert_eq!(copy.map(), Some(ours));
+        assert!(copy.path.join(SideFile::EVENTS.name).exists());
+    }
 }

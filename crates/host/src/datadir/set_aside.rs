@@ -1,11 +1,12 @@
 //! Setting a directory's data aside, so that the node starts empty and nothing is destroyed.
 //!
-//! The data moves into `set-aside-N`, which is a complete data directory itself. The node removes it only if a refusal has shown that the
-//! cluster has all its writes, or for an erasure.
+//! The data moves into `set-aside-N`, which is a complete data directory itself; a node that keeps some replicas copies it there. The node
+//! removes it only if a refusal has shown that the cluster has all its writes, or for an erasure.
 
-use super::{DataDir, IDENTITY, Identity, LOCK, OUTDATED_MARK, SET_ASIDE, SET_ASIDE_UNFINISHED};
+use super::{DataDir, IDENTITY, Identity, LOCK, MAP, OUTDATED_MARK, SET_ASIDE, SET_ASIDE_UNFINISHED};
 use super::{create_private_dir, is_own_entry, write_atomically};
 use crate::error::StartError;
+use cluster::ClusterMap;
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -21,6 +22,12 @@ pub struct SetAside {
 }
 
 impl SetAside {
+    /// The last cluster map of the data, if its copy is intact.
+    #[must_use]
+    pub fn map(&self) -> Option<ClusterMap> {
+        ClusterMap::from_json(&fs::read(self.path.join(MAP)).ok()?).ok()
+    }
+
     /// Deletes it durably.
     ///
     /// # Errors
@@ -69,10 +76,41 @@ fn move_data(path: &Path, unfinished: &Path) -> io::Result<PathBuf> {
         fs::rename(path.join(&name), unfinished.join(&name))?;
     }
     sync(unfinished)?;
-    let last = numbered(path)?.into_iter().map(|(number, _)| number).max().unwrap_or(0);
-    let folder = path.join(format!("{SET_ASIDE}{}", last.saturating_add(1)));
+    let folder = next_folder(path)?;
     fs::rename(unfinished, &folder)?;
     sync(path).map(|()| folder)
+}
+
+fn next_folder(path: &Path) -> io::Result<PathBuf> {
+    let last = numbered(path)?.into_iter().map(|(number, _)| number).max().unwrap_or(0);
+    Ok(path.join(format!("{SET_ASIDE}{}", last.saturating_add(1))))
+}
+
+/// Copies the data durably. The identity comes last, so that an interrupted copy cannot pass for a data directory.
+fn copy_data(path: &Path, folder: &Path) -> io::Result<()> {
+    create_private_dir(folder)?;
+    for name in data_entries(path)?.iter().filter(|name| ![IDENTITY, OUTDATED_MARK].contains(&name.as_str())) {
+        copy_tree(&path.join(name), &folder.join(name))?;
+    }
+    File::open(folder)?.sync_all()?;
+    write_atomically(&folder.join(IDENTITY), &fs::read(path.join(IDENTITY))?)?;
+    File::open(path)?.sync_all()
+}
+
+fn copy_tree(from: &Path, to: &Path) -> io::Result<()> {
+    if from.is_dir() {
+        create_private_dir(to)?;
+        for entry in fs::read_dir(from)? {
+            let name = entry?.file_name();
+            // A log's directory may be a mount point.
+            if name != "lost+found" {
+                copy_tree(&from.join(&name), &to.join(&name))?;
+            }
+        }
+    } else {
+        fs::copy(from, to)?;
+    }
+    File::open(to)?.sync_all()
 }
 
 /// The entries that an empty directory lacks.
@@ -105,6 +143,20 @@ pub fn list_set_aside(data_dir: &Path) -> io::Result<Vec<SetAside>> {
 }
 
 impl DataDir {
+    /// Sets a copy of the data aside. The logs and the engine must be closed.
+    ///
+    /// # Errors
+    /// Of the file system, as when the disk has no space for the copy. The data is unchanged.
+    pub fn set_aside_copy(&self) -> Result<SetAside, StartError> {
+        let path = next_folder(&self.path).map_err(|error| StartError::Directory { path: self.path.clone(), error })?;
+        if let Err(error) = copy_data(&self.path, &path) {
+            // The first error is the one to report.
+            let _ = fs::remove_dir_all(&path);
+            return Err(StartError::Directory { path, error });
+        }
+        Ok(SetAside { path, is_redundant: false })
+    }
+
     /// Records whether the latest check has shown that the cluster has every acknowledged write of this directory.
     pub fn mark_redundant(&self, is_redundant: bool) {
         let mark = self.path.join(OUTDATED_MARK);

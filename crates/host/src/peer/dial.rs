@@ -87,6 +87,7 @@ async fn dial(
                 } else {
                     refused_since = None;
                 }
+                let error = explain(&error, witness.is_some_and(|witness| witness.was_forked(peer)));
                 let failure = format!("{address}: {error}");
                 if log.should_log(&failure, clock::now()) {
                     tracing::warn!(%peer, %address, %error, "no link");
@@ -102,6 +103,14 @@ async fn dial(
             Some(_) = events.next() => backoff.reset(),
         }
     }
+}
+
+/// Why there is no link. A fork stays in the text while the other side is down.
+fn explain(error: &DialError, was_forked: bool) -> String {
+    if was_forked && !matches!(error, DialError::Declined(LinkError::Forked)) {
+        return format!("{error}; when it last answered, {}", LinkError::Forked);
+    }
+    error.to_string()
 }
 
 /// Completes once this node's directory is known to be outdated: it must send no further vote.
@@ -156,7 +165,7 @@ async fn open(
         return Err(LinkError::Refused(refused.why).into());
     }
     if let Some(((witness, before), answer)) = before.zip(theirs.testimony.as_deref()) {
-        witness.meet(node, before, answer)?;
+        witness.meet(node, peer, before, answer)?;
     }
     if theirs.asks_only {
         return Err(LinkError::NotReady.into());

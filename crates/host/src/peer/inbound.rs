@@ -105,7 +105,7 @@ async fn serve(
     let testifies = witness.as_ref().filter(|_| theirs.keeps_ledger && is_compatible && !is_foreign);
     let testimony = testifies.map(|witness| Box::new(Testimony { ledger: witness.ledger(), joined }));
     Hello { directory_status, member, map_version, wall, refused, testimony, ..hello.clone() }.encode_into(&mut out)?;
-    if member && why.is_none() && theirs.applies.is_some() {
+    if member && why.is_none() && (theirs.applies.is_some() || theirs.wants_map) {
         encode_into(&mut out, &PeerMessage::Map { json: map.to_json() })?;
     }
     // Before the answer: the peer's next connection must not be registered first, and then be replaced by this one.

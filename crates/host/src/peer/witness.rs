@@ -106,10 +106,13 @@ impl Witness {
     }
 
     /// Judges a peer's answer. `before` is the ledger from before the handshake. An outdated directory restarts the node.
-    pub(super) fn meet(&self, node: &Node, before: Ledger, answer: &Testimony) -> Result<(), LinkError> {
-        let own = self.ledger.lock().own().clone();
-        match before.with_own(own).meet(answer) {
+    pub(super) fn meet(&self, node: &Node, peer: NodeId, before: Ledger, answer: &Testimony) -> Result<(), LinkError> {
+        let ours = before.with_own(self.ledger.lock().own().clone());
+        let (meeting, is_forked) = (ours.meet(answer), ours.is_fork_of(&answer.ledger));
+        self.ledger.lock().note_side(peer, is_forked);
+        match meeting {
             Meeting::Agreed => Ok(()),
+            Meeting::PeerOutdated if is_forked => Err(LinkError::Forked),
             Meeting::PeerOutdated => Err(LinkError::PeerOutdated),
             Meeting::Forked => Err(LinkError::Forked),
             Meeting::Outdated => {
@@ -118,6 +121,11 @@ impl Witness {
                 Err(LinkError::OutdatedDirectory)
             }
         }
+    }
+
+    /// Whether a peer was on another side of a fork when it last answered, also before a restart of this node.
+    pub(super) fn was_forked(&self, peer: NodeId) -> bool {
+        self.ledger.lock().was_forked(peer)
     }
 
     /// Completes once this node's directory is known to be outdated.

@@ -6,7 +6,7 @@ use crate::cli::{RecoverArgs, print};
 use crate::cluster::names;
 use crate::confirm::Confirmation;
 use crate::table::{align, row};
-use api::{Client, Command};
+use api::{BackupJob, Client, Command, RestoreSelection, StartRestoreJob};
 use serde_json::{Value, json};
 use server::ClusterMap;
 use server::recovery::{Logs, Recovery, assess};
@@ -61,28 +61,54 @@ pub fn run(client: &Client, args: &RecoverArgs, as_json: bool) -> Result<Output,
         return Ok(output("Nothing was changed. To do it, repeat the command with --accept-data-loss.\n"));
     }
     confirmation.check("Recover, and accept this loss?", || Ok(output("")))?;
+    // A schedule goes on to archive the emptied shards, so its newest time is taken before that.
+    let advice = restore_advice(client, &map, &recovery);
     elect_sources(client, &map, &recovery)?;
     admin::submit(client, &command)?;
-    if lost.is_empty() {
-        return Ok(output(&format!("Done.\n{}", restore_advice(&map, &recovery))));
-    }
-    Ok(output("Done. Add nodes now: `polder cluster plan` says what is missing.\n"))
+    let next = if lost.is_empty() { "" } else { " Add nodes now: `polder cluster plan` says what is missing." };
+    Ok(output(&format!("Done.{next}\n{advice}")))
 }
 
-/// A command for each namespace that has lost its data. A site that has others to copy from needs none.
-fn restore_advice(map: &ClusterMap, recovery: &Recovery) -> String {
+/// A command for each namespace that loses its data. A site that has others to copy from needs none.
+fn restore_advice(client: &Client, map: &ClusterMap, recovery: &Recovery) -> String {
     let emptied: BTreeSet<_> =
         recovery.emptied.iter().filter_map(|shard| Some(map.shards.get(shard)?.namespace)).collect();
     let has_source = |id| map.sites(id).is_some_and(|sites| sites.serving().any(|(site, _)| !emptied.contains(&site)));
     let lost = emptied.iter().filter(|id| !has_source(**id)).filter_map(|id| map.namespaces.get(&map.parent_of(*id)));
     let names: BTreeSet<&str> = lost.map(|namespace| namespace.name.as_str()).collect();
+    let jobs = if names.is_empty() { Vec::new() } else { client.backups().map(|list| list.jobs).unwrap_or_default() };
     let advice = |name: &&str| {
+        let backup = newest_backup(client, &jobs, name);
         let name = stdx::escape(name);
-        format!(
-            "Run `polder backup restore --namespace {name} --replace --at TIME`, with a time before this recovery.\n"
-        )
+        let restore = format!("polder backup restore --namespace {name} --replace");
+        match backup {
+            Some((time_ms, job)) => {
+                format!("To restore {name}, run `{restore} --backup {job} --at {}`.\n", stdx::show_time_ms(time_ms))
+            }
+            None => format!(
+                "No backup of {name} was found. If you have one, run `{restore} --from URL --at TIME`, with a time before this \
+                 recovery that `polder backup list --from URL` shows.\n"
+            ),
+        }
     };
     names.iter().map(advice).collect()
+}
+
+/// The newest time to which one of the jobs restores a namespace, and that job.
+fn newest_backup(client: &Client, jobs: &[BackupJob], name: &str) -> Option<(u64, u32)> {
+    let covers = |job: &&BackupJob| job.namespaces.is_empty() || job.namespaces.iter().any(|other| other == name);
+    // The window of a schedule that has not reported to this node is read from its destination.
+    let preview = |job: &BackupJob| {
+        let namespaces = vec![RestoreSelection { source: name.to_owned(), target: name.to_owned() }];
+        let request = StartRestoreJob { backup: job.id, at_ms: None, namespaces, replace: true };
+        client.preview_restore_job(&request).ok().map(|effect| effect.time_ms)
+    };
+    let newest = |job: &BackupJob| Some((job.restorable_until_ms.or_else(|| preview(job))?, job.id));
+    jobs.iter()
+        .filter(covers)
+        .filter(|job| job.schedule.is_some() || job.restorable_until_ms.is_some())
+        .filter_map(newest)
+        .max()
 }
 
 /// The survivors' newest map, and their logs. Every survivor must answer, and none may get heartbeats from a node named as lost.

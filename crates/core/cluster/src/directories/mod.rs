@@ -14,23 +14,25 @@
 //! - A record is announced only once it is durable, so no witness is ahead of a node's current directory.
 //! - A ledger has only what the peers themselves sent. The witnesses of an abandoned history go with its directories.
 //! - Only votes count. A directory or a copy that never voted outdates nothing.
+//! - A directory that leaves its side of a fork takes nothing along but the only replicas of shards from before the fork.
 //!
 //! Not here: two live processes of one node, and peers that keep no ledger (`identity`).
 
 mod record;
 mod refusal;
+mod shards;
 #[cfg(test)]
 mod tests;
 mod verdict;
 
 pub use record::{DirectoryRecord, Shards};
 pub use refusal::Outdated;
-pub use verdict::{Meeting, Return, Testimony, Verdict};
+pub use verdict::{Meeting, PeerMaps, Return, Testimony, Verdict};
 
 use crate::map::ClusterMap;
 use consensus::{Message, MessageKind};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use stdx::{NodeId, ShardId, WallMs};
 
 /// The most directories that a ledger keeps of one peer.
@@ -50,6 +52,9 @@ pub struct Ledger {
     own: DirectoryRecord,
     /// By peer. The directory that announced itself last is at the end.
     seen: BTreeMap<u64, Vec<DirectoryRecord>>,
+    /// The peers that were on another side of a fork when they last answered.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    forked: BTreeSet<u64>,
     /// The votes since the last `advanced`.
     #[serde(skip)]
     unsaved: Votes,
@@ -80,7 +85,8 @@ impl Ledger {
     #[must_use]
     pub fn new(node: NodeId, directory: u64, joined: u64, replicas: Shards) -> Ledger {
         let own = DirectoryRecord::new(directory, joined, replicas);
-        Ledger { node: node.0, own, seen: BTreeMap::new(), unsaved: Votes::None, is_dirty: false }
+        let (seen, forked) = (BTreeMap::new(), BTreeSet::new());
+        Ledger { node: node.0, own, seen, forked, unsaved: Votes::None, is_dirty: false }
     }
 
     /// The record of this node's directory.
@@ -141,6 +147,7 @@ impl Ledger {
     pub fn review(&mut self, map: &ClusterMap, is_intact: impl Fn(ShardId) -> bool) {
         let peers = self.seen.len();
         self.seen.retain(|node, _| map.nodes.contains_key(node));
+        self.forked.retain(|node| map.nodes.contains_key(node));
         self.is_dirty |= self.seen.len() != peers;
         let Shards::Only(before) = &self.own.replicas else { return };
         let hosted = || map.shards.keys().map(|shard| ShardId(*shard)).filter(|id| map.hosts(NodeId(self.node), *id));
@@ -166,6 +173,17 @@ impl Ledger {
             records.remove(least.map_or(0, |(at, _)| at));
         }
         self.is_dirty = true;
+    }
+
+    /// Notes whether a peer's answer has shown it on another side of a fork.
+    pub fn note_side(&mut self, peer: NodeId, is_forked: bool) {
+        self.is_dirty |= if is_forked { self.forked.insert(peer.0) } else { self.forked.remove(&peer.0) };
+    }
+
+    /// Whether a peer was on another side of a fork when it last answered.
+    #[must_use]
+    pub fn was_forked(&self, peer: NodeId) -> bool {
+        self.forked.contains(&peer.0)
     }
 
     /// This ledger with the own record of a later state. Peers are judged by what was known before a handshake, and this node by what it

@@ -29,6 +29,13 @@ pub enum Outdated {
         /// The namespaces with shards that no up-to-date node has.
         only_here: Vec<String>,
     },
+    /// A rollback would take the system shard behind the cluster map that other nodes have.
+    LaterMap {
+        /// Its node.
+        node: u64,
+        /// The peer with a later map.
+        witness: u64,
+    },
     /// Another directory was rebuilt in its place.
     Replaced {
         /// Its node.
@@ -60,7 +67,7 @@ impl Outdated {
         match self {
             Outdated::Copy { only_here, .. } => only_here.is_empty(),
             Outdated::Replaced { .. } => true,
-            Outdated::RolledBack { .. } | Outdated::Fork { .. } => false,
+            Outdated::RolledBack { .. } | Outdated::LaterMap { .. } | Outdated::Fork { .. } => false,
         }
     }
 }
@@ -108,6 +115,12 @@ impl fmt::Display for Outdated {
                  copy's writes are lost instead",
                 listed(only_here)
             ),
+            Outdated::LaterMap { node, witness } => write!(
+                f,
+                "node {node} cannot be rolled back to this copy: no up-to-date node has the system shard, and n{witness} has a \
+                 later cluster map\n    \
+                 start the node with the original; if that is lost, make a new cluster with `polder data clone`, or from a backup"
+            ),
             Outdated::Replaced { node, witness, ours, theirs } => {
                 let (ours, theirs) = (time(*ours), time(*theirs));
                 writeln!(f, "node {node} has since run with another data_dir, which was rebuilt from its peers")?;
@@ -143,8 +156,8 @@ impl fmt::Display for Outdated {
                 )?;
                 write!(
                     f,
-                    "    first read `Forked history` in the manual if a node has the only replica of a shard, or the side that \
-                     you keep has no majority"
+                    "    first read `Forked history` in the manual if the cluster has gateways, a node has the only replica of a \
+                     shard, or the side that you keep has no majority"
                 )
             }
         }

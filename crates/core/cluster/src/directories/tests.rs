@@ -1,8 +1,10 @@
 //! Stories of directories. The simulator's layer `directories` runs the same rules under Raft.
 
 use super::*;
-use crate::map::{NodeRecord, bootstrap};
-use std::collections::BTreeSet;
+use crate::SlotRange;
+use crate::map::{NodeRecord, ShardRecord, bootstrap};
+use crate::namespace::{Layout, NamespaceRecord};
+use std::sync::Arc;
 
 const NOW: WallMs = WallMs(1_700_000_000_000);
 
@@ -56,7 +58,46 @@ fn meet(ledger: &Ledger, peer: &Ledger) -> Meeting {
 }
 
 fn judge(ledger: &Ledger, peers: &[&Ledger]) -> Verdict {
-    ledger.judge(&answers(peers), Some(&map()), false)
+    ledger.judge(&answers(peers), Some(&map()), None)
+}
+
+/// The verdict if the operator accepts a rollback, and the peers run with the map `theirs`.
+fn accept(ledger: &Ledger, peers: &[&Ledger], ours: &ClusterMap, theirs: &ClusterMap) -> Verdict {
+    let maps = peers.iter().map(|peer| (peer.node, Arc::new(theirs.clone()))).collect();
+    ledger.judge(&answers(peers), Some(ours), Some(&maps))
+}
+
+/// A map in which a node has the only replica of a shard.
+fn alone(node: u64, shard: u32) -> ClusterMap {
+    let mut map = map();
+    map.shards.get_mut(&shard).unwrap().replicas = vec![node];
+    map
+}
+
+/// The next version of a map, with a namespace of one shard.
+fn with_namespace(mut map: ClusterMap, name: &str, replicas: &[u64]) -> ClusterMap {
+    map.namespaces.insert(4, NamespaceRecord::new(name, Layout::Colocated, replicas.len() as u8));
+    map.shards.insert(4, ShardRecord { created: true, ..ShardRecord::new(4, SlotRange::ALL, replicas.to_vec()) });
+    ClusterMap { version: map.version + 1, ..map }
+}
+
+/// The original n1, and old copies of n2 and n3 that have gone on without it.
+fn forked() -> [Ledger; 3] {
+    let [mut n1, mut original, mut n3] = cluster();
+    let mut n2 = original.clone();
+    commit(&mut n1, &mut original);
+    start(&mut n2, 7);
+    start(&mut n3, 8);
+    commit(&mut n2, &mut n3);
+    [n1, n2, n3]
+}
+
+/// The kept shards of a return that starts from the map `theirs`.
+#[track_caller]
+fn kept_with(verdict: Verdict, theirs: &ClusterMap) -> Vec<u32> {
+    let Verdict::Return(Return { kept: Shards::Only(kept), adopted, .. }) = verdict else { panic!("{verdict:?}") };
+    assert_eq!(adopted.as_deref(), Some(theirs));
+    kept.into_iter().collect()
 }
 
 fn replacement(node: u64, directory: u64, peer: &Ledger) -> Ledger {
@@ -111,7 +152,7 @@ fn a_replacement_outdates_only_the_replicas_that_it_was_rebuilt_for() {
 #[test]
 fn a_replacement_that_only_the_map_knows_outdates_everything() {
     let [n1, _, n3] = cluster();
-    let verdict = n3.judge(&[Testimony { ledger: n1, joined: 4 }], Some(&map()), false);
+    let verdict = n3.judge(&[Testimony { ledger: n1, joined: 4 }], Some(&map()), None);
     assert!(matches!(verdict, Verdict::Refuse(Outdated::Replaced { witness: 1, .. })), "{verdict:?}");
 }
 
@@ -193,13 +234,13 @@ fn the_only_replica_of_a_shard_is_rolled_back_only_with_consent() {
     let (mut map, mut copy) = (map(), n3.clone());
     map.shards.get_mut(&1).unwrap().replicas = vec![3];
     commit(&mut n1, &mut n3);
-    let verdict = copy.judge(&answers(&[&n1, &n2]), Some(&map), false);
+    let verdict = copy.judge(&answers(&[&n1, &n2]), Some(&map), None);
     let Verdict::Refuse(refusal) = verdict else { panic!("{verdict:?}") };
     assert!(!refusal.is_redundant() && refusal.to_string().contains("its shards of default"), "{refusal}");
     let mut shared = map.clone();
     shared.shards.get_mut(&1).unwrap().replicas = vec![2, 3];
-    assert_eq!(copy.judge(&answers(&[&n1]), Some(&shared), true), Verdict::Wait(BTreeSet::from([2])));
-    let verdict = copy.judge(&answers(&[&n1, &n2]), Some(&map), true);
+    assert_eq!(accept(&copy, &[&n1], &shared, &shared), Verdict::Wait(BTreeSet::from([2])));
+    let verdict = accept(&copy, &[&n1, &n2], &map, &map);
     assert_eq!(take_over(&mut copy, verdict), Shards::Only(BTreeSet::from([1])));
     assert_eq!(meet(&copy, &n1), Meeting::Agreed);
     commit(&mut n2, &mut copy);
@@ -207,20 +248,76 @@ fn the_only_replica_of_a_shard_is_rolled_back_only_with_consent() {
 }
 
 #[test]
+fn an_old_copy_keeps_no_shard_that_has_changed_since() {
+    let [mut n1, n2, mut n3] = cluster();
+    let (copy, ours) = (n3.clone(), alone(3, 1));
+    commit(&mut n1, &mut n3);
+    let mut theirs = with_namespace(ours.clone(), "later", &[1]);
+    let verdict = accept(&copy, &[&n1, &n2], &ours, &theirs);
+    assert!(matches!(&verdict, Verdict::Return(Return { kept, adopted: None, .. }) if kept.contains(1)), "{verdict:?}");
+    theirs.shards.get_mut(&1).unwrap().slots.end = 99;
+    assert!(kept_with(accept(&copy, &[&n1, &n2], &ours, &theirs), &theirs).is_empty());
+    let verdict = copy.judge(&answers(&[&n1, &n2]), Some(&ours), Some(&PeerMaps::new()));
+    assert_eq!(verdict, Verdict::Wait(BTreeSet::from([1])), "the witness has not loaded its map");
+}
+
+#[test]
+fn the_system_shard_never_goes_back_behind_a_peers_map() {
+    let [mut n1, n2, mut n3] = cluster();
+    let (copy, ours) = (n3.clone(), alone(3, 0));
+    commit(&mut n1, &mut n3);
+    let verdict = accept(&copy, &[&n1, &n2], &ours, &with_namespace(ours.clone(), "later", &[1]));
+    assert_eq!(verdict, Verdict::Refuse(Outdated::LaterMap { node: 3, witness: 1 }));
+}
+
+#[test]
 fn a_node_changes_sides_with_the_shards_that_only_it_has() {
-    let [mut n1, n2, n3] = cluster();
-    let (mut map, mut copies, mut original) = (map(), [n2.clone(), n3], n2);
-    map.shards.get_mut(&2).unwrap().replicas = vec![1];
-    commit(&mut n1, &mut original);
-    let [n2, n3] = &mut copies;
-    start(n2, 7);
-    start(n3, 8);
-    commit(n2, n3);
-    assert_eq!(n1.judge(&answers(&[n2, n3]), Some(&map), false), Verdict::Start);
-    assert_eq!(n1.judge(&answers(&[n2]), Some(&map), true), Verdict::Start, "n2 alone rebuilds nothing");
-    let verdict = n1.judge(&answers(&[n2, n3]), Some(&map), true);
+    let ([mut n1, n2, n3], map) = (forked(), alone(1, 2));
+    assert_eq!(n1.judge(&answers(&[&n2, &n3]), Some(&map), None), Verdict::Start);
+    assert_eq!(accept(&n1, &[&n2], &map, &map), Verdict::Start, "n2 alone rebuilds nothing");
+    let verdict = n1.judge(&answers(&[&n2, &n3]), Some(&map), Some(&PeerMaps::new()));
+    assert_eq!(verdict, Verdict::Wait(BTreeSet::from([2, 3])), "neither has loaded its map");
+    let verdict = accept(&n1, &[&n2, &n3], &map, &map);
     assert_eq!(take_over(&mut n1, verdict), Shards::Only(BTreeSet::from([2])));
-    assert_eq!([meet(&n1, n2), meet(n2, &n1), meet(n3, &n1)], [const { Meeting::Agreed }; 3]);
+    assert_eq!([meet(&n1, &n2), meet(&n2, &n1), meet(&n3, &n1)], [const { Meeting::Agreed }; 3]);
+}
+
+#[test]
+fn a_node_changes_sides_without_its_map_and_without_shards_from_after_the_fork() {
+    let ([n1, n2, n3], before) = (forked(), alone(1, 2));
+    let ours = ClusterMap { version: 9, ..with_namespace(before.clone(), "discarded", &[1]) };
+    let created = |replicas| with_namespace(before.clone(), "kept", replicas);
+    for theirs in [before.clone(), created(&[3, 2, 1]), created(&[1])] {
+        assert_eq!(kept_with(accept(&n1, &[&n2, &n3], &ours, &theirs), &theirs), [2]);
+    }
+    let mut regrown = before.clone();
+    regrown.namespaces.get_mut(&2).unwrap().generation += 4;
+    assert!(kept_with(accept(&n1, &[&n2, &n3], &regrown, &before), &before).is_empty(), "split and merged again");
+    assert_eq!(accept(&n1, &[&n2, &n3], &alone(1, 0), &alone(1, 0)), Verdict::Start, "only n1 has a system shard");
+}
+
+#[test]
+fn a_node_that_has_voted_on_both_sides_takes_no_replica_along() {
+    let [mut n1, mut n2, mut n3] = cluster();
+    let (mut copy1, mut copy2) = (n1.clone(), n2.clone());
+    commit(&mut n1, &mut n2);
+    start(&mut copy1, 7);
+    start(&mut copy2, 8);
+    commit(&mut copy1, &mut copy2);
+    commit(&mut copy1, &mut n3);
+    let map = with_namespace(map(), "alike", &[1]);
+    assert!(kept_with(accept(&n1, &[&copy2, &n3], &map, &map), &map).is_empty());
+}
+
+#[test]
+fn a_fork_is_remembered_until_the_peer_has_changed_sides() {
+    let [mut n1, n2, n3] = forked();
+    assert!(Testimony::are_forked(answers(&[&n1, &n2]).iter()) && !Testimony::are_forked(answers(&[&n2, &n3]).iter()));
+    n1.note_side(NodeId(2), n1.is_fork_of(&n2));
+    let mut restarted = Ledger::from_json(&n1.advanced(NOW).unwrap().to_json()).unwrap();
+    assert!(restarted.was_forked(NodeId(2)) && !restarted.was_forked(NodeId(3)));
+    restarted.note_side(NodeId(2), false);
+    assert!(!restarted.was_forked(NodeId(2)));
 }
 
 #[test]

@@ -7,16 +7,24 @@
 //! | a replacement with all of its replicas | is refused as replaced |
 //! | later votes of itself | is refused as an old copy; a site that was rolled back as a whole returns with its replicas |
 //! | either of the last two, while its own history has votes that theirs lacks | is refused as a fork |
+//!
+//! Cluster maps and lists of users spread by their versions, which say nothing across a fork. So a directory that changes sides drops
+//! its own, and starts from the map of the side that it joins (`Return::adopted`).
 
 use super::record::{DirectoryRecord, Displaced, Shards};
 use super::refusal::Outdated;
+use super::shards::is_same_shard;
 use super::{Ledger, Votes};
 use crate::map::{ClusterMap, ShardRecord};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use stdx::{NodeId, ShardId, WallMs};
 
 /// The most displaced directories that a record keeps. Witnesses keep fewer.
 const DISPLACED_MAX: usize = 8;
+
+/// The cluster maps of the peers that run, by node.
+pub type PeerMaps = BTreeMap<u64, Arc<ClusterMap>>;
 
 /// A peer's answer to a handshake.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -47,10 +55,13 @@ pub struct Return {
     pub kept: Shards,
     /// Whether it lacks votes of these replicas too.
     pub is_rollback: bool,
+    /// The map to start from, if the directory's own misdescribes its replicas. A copy of the directory is then set aside, and
+    /// everything but the kept replicas is deleted before this map is saved.
+    pub adopted: Option<Arc<ClusterMap>>,
+    /// Whether it leaves its side of a fork, and with it what it has seen of its peers.
+    pub changes_sides: bool,
     joined: u64,
     displaced: Vec<Displaced>,
-    /// Whether it leaves its side of a fork, and with it what it has seen of its peers.
-    changes_sides: bool,
 }
 
 /// What a running node concludes about a link.
@@ -74,6 +85,12 @@ impl Testimony {
         let known = seen.chain(answers.iter().map(|answer| answer.joined)).max().unwrap_or(0);
         map_version.max(known.saturating_add(1))
     }
+
+    /// Whether these peers are on different sides of a fork.
+    #[must_use]
+    pub fn are_forked<'a>(answers: impl Iterator<Item = &'a Testimony> + Clone) -> bool {
+        answers.clone().any(|one| answers.clone().any(|other| one.ledger.is_fork_of(&other.ledger)))
+    }
 }
 
 impl Ledger {
@@ -90,12 +107,12 @@ impl Ledger {
         }
     }
 
-    /// Judges this node's directory at a start. `map` is the last one that the directory had. With `accepts_rollback`, an old copy keeps
-    /// the replicas that no other node can rebuild.
+    /// Judges this node's directory at a start. `map` is the last one that the directory had. `rollback` is given if the operator accepts
+    /// one: an old copy, or a directory of another side of a fork, then keeps the replicas that no other node can rebuild.
     #[must_use]
-    pub fn judge(&self, answers: &[Testimony], map: Option<&ClusterMap>, accepts_rollback: bool) -> Verdict {
+    pub fn judge(&self, answers: &[Testimony], map: Option<&ClusterMap>, rollback: Option<&PeerMaps>) -> Verdict {
         let hosted = map.map(|map| self.hosted(map).map(|(id, _)| id).collect()).unwrap_or_default();
-        let case = Case { ledger: self, answers, map, hosted, accepts_rollback };
+        let case = Case { ledger: self, answers, map, hosted, rollback };
         case.verdict()
     }
 
@@ -103,6 +120,7 @@ impl Ledger {
     pub fn take_over(&mut self, decided: Return) {
         if decided.changes_sides {
             self.seen.clear();
+            self.forked.clear();
         }
         let own = &mut self.own;
         (own.joined, own.replicas) = (decided.joined, decided.kept);
@@ -121,7 +139,8 @@ impl Ledger {
     }
 
     /// Whether the two ledgers have followed different histories of some node.
-    fn is_fork_of(&self, other: &Ledger) -> bool {
+    #[must_use]
+    pub fn is_fork_of(&self, other: &Ledger) -> bool {
         let differs = |node: &u64| {
             let theirs = other.records_of(*node);
             self.records_of(*node).iter().any(|ours| theirs.iter().any(|theirs| ours.is_fork_of(theirs)))
@@ -142,7 +161,8 @@ struct Case<'a> {
     map: Option<&'a ClusterMap>,
     /// The shards of which the directory has replicas.
     hosted: BTreeSet<u32>,
-    accepts_rollback: bool,
+    /// `None` unless the operator accepts a rollback.
+    rollback: Option<&'a PeerMaps>,
 }
 
 impl Case<'_> {
@@ -162,10 +182,10 @@ impl Case<'_> {
         let fork = self.fork();
         let is_kept = |shard: &u32| own.replicas.contains(*shard) && !outdated.contains(*shard);
         let current: BTreeSet<u32> = self.hosted.iter().copied().filter(is_kept).collect();
-        if let Some(decided) =
-            fork.as_ref().filter(|_| self.accepts_rollback).and_then(|fork| self.change_sides(&current, fork))
-        {
-            return Verdict::Return(decided);
+        // If a copy of this directory has voted on the other side, both may have created shards alike.
+        let unrivalled = if original.is_none() { current.clone() } else { BTreeSet::new() };
+        if let Some(verdict) = fork.as_ref().and_then(|fork| self.change_sides(&unrivalled, fork)) {
+            return verdict;
         }
         if original.is_none() && replacements.is_empty() && in_map.is_none() {
             return Verdict::Start;
@@ -202,7 +222,7 @@ impl Case<'_> {
         let refuse = |only_here| Verdict::Refuse(fork.clone().unwrap_or_else(|| copy(only_here)));
         let Some(map) = self.map else { return refuse(Vec::new()) };
         let (mut kept, mut strong, mut awaited) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
-        let (mut may_keep_site, mut is_stuck) = (false, false);
+        let (mut may_keep_site, mut is_stuck, accepts_rollback) = (false, false, self.rollback.is_some());
         // The sites have settled on another copy, and have given out this one's later sequence numbers again.
         let is_overtaken = self.sightings().any(|(_, seen)| self.ledger.own.is_overtaken_by(seen));
         for (shard, record) in self.ledger.hosted(map) {
@@ -217,7 +237,7 @@ impl Case<'_> {
                 if !is_site {
                     strong.insert(map.namespaces.get(&record.namespace).map_or("", |namespace| &namespace.name));
                 }
-            } else if is_unopposed && (is_site || self.accepts_rollback) {
+            } else if is_unopposed && (is_site || accepts_rollback) {
                 awaited.extend(others().filter(|node| self.answer_of(*node).is_none()));
             } else {
                 // The peers that are not outdated themselves must be enough to rebuild this replica.
@@ -225,28 +245,69 @@ impl Case<'_> {
                 is_stuck |= others().count() - outdated < majority.min(others().count());
             }
         }
-        let has_reason = may_keep_site || (self.accepts_rollback && !(kept.is_empty() && awaited.is_empty()));
-        if !has_reason || is_stuck || fork.is_some() || !(strong.is_empty() || self.accepts_rollback) {
+        let has_reason = may_keep_site || (accepts_rollback && !(kept.is_empty() && awaited.is_empty()));
+        if !has_reason || is_stuck || fork.is_some() || !(strong.is_empty() || accepts_rollback) {
             return refuse(strong.into_iter().map(str::to_owned).collect());
         }
-        if awaited.is_empty() { self.returns(Shards::Only(kept), true) } else { Verdict::Wait(awaited) }
+        if !awaited.is_empty() {
+            return Verdict::Wait(awaited);
+        }
+        if strong.is_empty() { self.returns(Shards::Only(kept), true) } else { self.roll_back(kept, map) }
     }
 
-    /// Joins the other side of a fork with the replicas of the shards that it has no part in, if there are any, and if it can rebuild
-    /// the rest.
-    fn change_sides(&self, current: &BTreeSet<u32>, fork: &Outdated) -> Option<Return> {
-        let (Outdated::Fork { others, .. }, Some(map)) = (fork, self.map) else { return None };
+    /// Keeps those of an old copy's replicas whose shards have not changed since the copy was made.
+    fn roll_back(&self, mut kept: BTreeSet<u32>, ours: &ClusterMap) -> Verdict {
+        let witnesses = self.answers.iter().map(|answer| &answer.ledger);
+        let witnesses =
+            witnesses.filter(|theirs| self.ledger.is_outdated_by(theirs)).map(|theirs| theirs.node).collect();
+        let Some((witness, theirs)) = self.newest_map(&witnesses) else { return Verdict::Wait(witnesses) };
+        let count = kept.len();
+        if theirs.version > ours.version {
+            // The system shard would give out versions and numbers again, and the nodes would ignore its maps.
+            if kept.contains(&ShardId::SYSTEM.0) {
+                return Verdict::Refuse(Outdated::LaterMap { node: self.ledger.node, witness });
+            }
+            kept.retain(|shard| is_same_shard(*shard, ours, theirs));
+        }
+        let adopted = (kept.len() < count).then(|| theirs.clone());
+        Verdict::Return(Return { adopted, ..self.return_with(Shards::Only(kept), true) })
+    }
+
+    /// Joins the other side of a fork, if the operator accepts that, and that side can rebuild this node's replicas.
+    ///
+    /// A shard whose only replica is here cannot have been formed or changed on a side that this node had no part in. So if both maps
+    /// describe it alike, it is from before the fork, and the node keeps it.
+    fn change_sides(&self, current: &BTreeSet<u32>, fork: &Outdated) -> Option<Verdict> {
+        let (Outdated::Fork { others, .. }, Some(ours), Some(_)) = (fork, self.map, self.rollback) else { return None };
+        if Testimony::are_forked(self.answers.iter().filter(|answer| others.contains(&answer.ledger.node))) {
+            return None;
+        }
+        let Some((_, theirs)) = self.newest_map(others) else { return Some(Verdict::Wait(others.clone())) };
+        // The directory may have formats that the other side's releases lack.
+        if ours.required() > theirs.required() {
+            return None;
+        }
         let mut kept = BTreeSet::new();
-        for (shard, record) in self.ledger.hosted(map) {
+        for (shard, record) in self.ledger.hosted(theirs) {
             let peers = || record.replicas.iter().filter(|node| **node != self.ledger.node);
-            let theirs = peers().filter(|node| others.contains(node)).count();
-            if theirs == 0 && current.contains(&shard) && peers().all(|node| self.answer_of(*node).is_some()) {
-                kept.insert(shard);
-            } else if theirs < (record.replicas.len() / 2 + 1).min(peers().count()) {
+            let (count, sources) = (peers().count(), peers().filter(|node| others.contains(node)).count());
+            if sources < (record.replicas.len() / 2 + 1).min(count) || (count == 0 && shard == ShardId::SYSTEM.0) {
                 return None;
             }
+            // A site holds writes of the other sites of its side.
+            let is_only_copy = count == 0 && Votes::of(theirs, ShardId(shard)) == Votes::Strong;
+            if is_only_copy && current.contains(&shard) && is_same_shard(shard, ours, theirs) {
+                kept.insert(shard);
+            }
         }
-        (!kept.is_empty()).then(|| Return { changes_sides: true, ..self.return_with(Shards::Only(kept), true) })
+        let decided = self.return_with(Shards::Only(kept), true);
+        Some(Verdict::Return(Return { adopted: Some(theirs.clone()), changes_sides: true, ..decided }))
+    }
+
+    /// The newest map of these peers, which are on one side, and whose it is.
+    fn newest_map(&self, peers: &BTreeSet<u64>) -> Option<(u64, &Arc<ClusterMap>)> {
+        let maps = self.rollback?.iter().filter(|(node, _)| peers.contains(node));
+        maps.map(|(node, map)| (*node, map)).max_by_key(|(_, map)| map.version)
     }
 
     fn returns(&self, kept: Shards, is_rollback: bool) -> Verdict {
@@ -266,7 +327,7 @@ impl Case<'_> {
             }
         }
         let joined = Testimony::next_joined(self.answers, NodeId(self.ledger.node), own.joined.saturating_add(1));
-        Return { kept, is_rollback, joined, displaced, changes_sides: false }
+        Return { kept, is_rollback, joined, displaced, adopted: None, changes_sides: false }
     }
 
     /// The refusal as a fork, if some peers have followed another history.

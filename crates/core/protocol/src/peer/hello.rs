@@ -117,6 +117,8 @@ pub struct Hello {
     pub keeps_ledger: bool,
     /// In an answer to such a sender: the ledger of a node with data.
     pub testimony: Option<Box<Testimony>>,
+    /// Whether a member that only asks wants the cluster map after the answer.
+    pub wants_map: bool,
 }
 
 impl Hello {
@@ -143,6 +145,7 @@ impl Hello {
             cluster_version_max: ClusterVersion::LATEST,
             keeps_ledger: false,
             testimony: None,
+            wants_map: false,
         }
     }
 
@@ -170,9 +173,9 @@ impl Hello {
         !are_first || self.sends_ledger()
     }
 
-    /// Whether the last fields, `keeps_ledger` and `testimony`, must be sent.
+    /// Whether `keeps_ledger` and `testimony` must be sent.
     fn sends_ledger(&self) -> bool {
-        self.keeps_ledger || self.testimony.is_some()
+        self.keeps_ledger || self.testimony.is_some() || self.wants_map
     }
 
     /// Appends the frame to `out`.
@@ -224,6 +227,9 @@ impl Hello {
             if self.sends_ledger() {
                 body.put_u8(u8::from(self.keeps_ledger));
                 put_testimony(body, self.testimony.as_deref());
+            }
+            if self.wants_map {
+                body.put_u8(1);
             }
         })
     }
@@ -365,5 +371,6 @@ fn read_fields(r: &mut Reader) -> Result<Hello, DecodeError> {
     if r.remaining() > 0 {
         (hello.keeps_ledger, hello.testimony) = (r.u8()? != 0, read_testimony(r)?);
     }
+    hello.wants_map = r.remaining() > 0 && r.u8()? != 0;
     Ok(hello)
 }

@@ -603,6 +603,7 @@ fn only_a_node_that_asks_for_a_ledger_takes_a_long_answer() {
     let plain = hello("blue", (1, 6));
     let asker = Hello { keeps_ledger: true, ..plain.clone() };
     assert_eq!(decoded(&asker), asker);
+    assert!(decoded(&Hello { wants_map: true, ..plain.clone() }).wants_map);
     let ledger = Ledger::new(NodeId(1), 7, 0, Shards::Only((0..4096).collect()));
     let (answer, mut out) =
         (Hello { testimony: Some(Box::new(Testimony { ledger, joined: 3 })), ..plain.clone() }, Vec::new());

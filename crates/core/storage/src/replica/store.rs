@@ -224,6 +224,14 @@ impl Store {
         self.inner.shared.engine.ingest(Purpose::Removal, &mut std::iter::once(Change::put(&key, &value)))
     }
 
+    /// Removes a record of the node, durably when it returns.
+    ///
+    /// # Errors
+    /// Engine errors.
+    pub fn remove_local(&self, name: &str) -> Result<(), EngineError> {
+        self.inner.shared.engine.ingest(Purpose::Removal, &mut std::iter::once(Change::removal(&local_key(name))))
+    }
+
     /// Bytes of all memtables: roughly the size of the next flush. It includes those frozen by snapshots and by failed flushes.
     #[must_use]
     pub fn memory_bytes(&self) -> u64 {

@@ -1,6 +1,6 @@
 //! The shards with damaged replicas and the way out for each, for the plan and the doctor.
 
-use cluster::ClusterMap;
+use cluster::{BackupEnd, BackupJob, ClusterMap, NamespaceId};
 use host::{Json, Node};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,7 +33,7 @@ pub struct DamagedShard {
     /// Its state.
     pub what: String,
     /// The way out.
-    pub remedy: &'static str,
+    pub remedy: String,
 }
 
 /// This node's report.
@@ -73,6 +73,8 @@ fn assess(map: &ClusterMap, shard: u32, reports: &BTreeMap<NodeId, Report>) -> O
     let is_repairing = !with(|report| &report.leads).is_subset(&damaged);
     let incomplete = with(|report| &report.incomplete);
     let has_intact = &incomplete | &damaged != members;
+    let namespace = &map.namespaces.get(&record.namespace)?.name;
+    let restore = format!("put the damaged files back, or run `{}`", restore_command(map, record.namespace, namespace));
     let (state, remedy) = if is_repairing && !with(|report| &report.short_of_space).is_empty() {
         ("waits for disk space", "its damaged data is deleted first; if this lasts, delete keys or enlarge those disks")
     } else if is_repairing {
@@ -97,16 +99,20 @@ fn assess(map: &ClusterMap, shard: u32, reports: &BTreeMap<NodeId, Report>) -> O
     } else if incomplete == members {
         (
             "has no intact replica",
-            "mount the missing volume or put the damaged files back; or empty it with `polder cluster recover` and run `polder backup restore --namespace NAME --replace --at TIME`, with a time before the recovery",
+            "mount the missing volume or put the damaged files back; or empty it with `polder cluster recover`, which prints the command that restores it from a backup",
         )
     } else {
-        (
-            "has no intact replica",
-            "put the damaged files back, or run `polder backup restore --namespace NAME --replace`",
-        )
+        ("has no intact replica", restore.as_str())
     };
-    let namespace = &map.namespaces.get(&record.namespace)?.name;
     let nodes = Vec::from_iter(damaged.iter().map(NodeId::to_string)).join(" ");
     let what = format!("s{shard} of namespace {namespace} is damaged on {nodes} and {state}");
-    Some(DamagedShard { is_repairing, what, remedy })
+    Some(DamagedShard { is_repairing, what, remedy: remedy.to_owned() })
+}
+
+/// The command that restores a namespace from the latest job that covers it.
+fn restore_command(map: &ClusterMap, id: NamespaceId, name: &str) -> String {
+    let has_backup = |job: &BackupJob| job.spec.schedule.is_some() || matches!(job.end, Some(BackupEnd::Done { .. }));
+    let job = map.backups.jobs.iter().rev().find(|(_, job)| has_backup(job) && job.spec.covers(map, id));
+    let source = job.map_or("--from URL".to_owned(), |(job, _)| format!("--backup {job}"));
+    format!("polder backup restore --namespace {name} --replace {source}")
 }

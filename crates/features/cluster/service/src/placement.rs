@@ -55,7 +55,7 @@ pub async fn current_plan(node: &Arc<Node>) -> Plan {
     Plan {
         warnings: damaged
             .chain(outages)
-            .chain(redundancy::warning(map))
+            .chain(redundancy::warning(map).filter(|_| redundancy::has_majority(node)))
             .chain(view.no_space.iter().map(no_space_warning))
             .collect(),
         paused: map.placement_paused,

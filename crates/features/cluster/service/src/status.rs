@@ -47,6 +47,7 @@ pub fn status(node: &Node) -> Status {
         })
     });
     let (unready, port_errors) = (unready_reasons(node), node.meters.port_errors.lock().clone());
+    let too_few_replicas = redundancy::warning(map).filter(|_| redundancy::has_majority(node));
     Status {
         waiting: false,
         node: node.id.0,
@@ -57,7 +58,7 @@ pub fn status(node: &Node) -> Status {
         ready: unready.is_empty(),
         unready,
         differences: node.differences().into_iter().map(|(shard, how)| format!("{shard}: {how}")).collect(),
-        warnings: redundancy::warning(map).into_iter().chain(standby).chain(port_errors).collect(),
+        warnings: too_few_replicas.into_iter().chain(standby).chain(port_errors).collect(),
         nodes: nodes.collect(),
         shards: shards.collect(),
         sites: BTreeMap::new(),

@@ -1,6 +1,6 @@
 //! Three machines in lockstep, with a client. A node's own work takes no time, and a message takes one step.
 
-use super::machine::{Answer, Machine, Refusal, State, testimonies};
+use super::machine::{Answer, Machine, Refusal, State, maps, testimonies};
 use super::volume::{Volume, key};
 use super::{Case, Checked, NODES};
 use crate::layers::Cases;
@@ -34,6 +34,11 @@ const ASK_AFTER: Duration = Duration::from_millis(100);
 const SHARDED: u32 = 2;
 /// The limit for a move, and for the final reads.
 const WAIT_MAX: Duration = Duration::from_secs(20);
+
+/// Whether a key is written to the sharded namespace.
+pub fn is_sharded(key: &str) -> bool {
+    !key.ends_with(['0', '2', '4', '6', '8'])
+}
 
 pub struct Cluster {
     shape: Shape,
@@ -73,7 +78,7 @@ impl Cluster {
         let map = bootstrap(records(shape.nodes, shape.zones), shape.shards);
         let machine = |id| {
             let volume = Volume::empty(rng.next_u64(), shape.workers);
-            (id, Machine { id, volume, state: State::Stopped, rebuilt: BTreeSet::new() })
+            (id, Machine { id, volume, state: State::Stopped, rebuilt: BTreeSet::new(), accepts_rollback: false })
         };
         Cluster {
             machines: NODES.map(machine).into(),
@@ -179,11 +184,24 @@ impl Cluster {
         Err(Failure::NotLive(format!("the sharded namespace does not move to {sole}")))
     }
 
+    /// Has a running node suggest a command until its map shows the effect.
+    pub fn change_map(&mut self, id: NodeId, command: &AdminCommand, is_done: impl Fn(&ClusterMap) -> bool) -> Checked {
+        let end = self.now + WAIT_MAX;
+        while !self.machines[&id].process().is_some_and(|process| is_done(&process.node.table().map)) {
+            if self.now >= end {
+                return Err(Failure::NotLive(format!("{command:?} has no effect on {id}")));
+            }
+            self.with(id, |node, now, _, out| node.suggest(command, now, out))?;
+            self.run_for(Duration::from_secs(1))?;
+        }
+        Ok(())
+    }
+
     pub fn run_for(&mut self, time: Duration) -> Checked {
         (0..time.as_millis() / TICK.as_millis()).try_for_each(|_| self.tick())
     }
 
-    fn machine(&mut self, id: NodeId) -> &mut Machine {
+    pub fn machine(&mut self, id: NodeId) -> &mut Machine {
         self.machines.get_mut(&id).expect("there are three machines")
     }
 
@@ -249,7 +267,8 @@ impl Cluster {
                 Ok(())
             };
         };
-        match ledger.judge(&testimonies(&answers), self.volume(id).map.as_deref(), false) {
+        let rollback = self.machines[&id].accepts_rollback.then(|| maps(&answers));
+        match ledger.judge(&testimonies(&answers), self.volume(id).map.as_deref(), rollback.as_ref()) {
             Verdict::Start => self.boot(id, Origin::Existing, None),
             Verdict::Return(decided) => {
                 self.hit(if decided.kept == Shards::All { Case::WholeReturn } else { Case::PartialReturn });
@@ -265,7 +284,7 @@ impl Cluster {
         let machine = &self.machines[&id];
         let was_replaced = machine.rebuilt.iter().any(|directory| *directory != machine.volume.status.directory);
         self.hit(match outdated {
-            Outdated::Copy { .. } | Outdated::RolledBack { .. } => Case::CopyRefused,
+            Outdated::Copy { .. } | Outdated::RolledBack { .. } | Outdated::LaterMap { .. } => Case::CopyRefused,
             Outdated::Fork { .. } => Case::ForkRefused,
             Outdated::Replaced { .. } if was_replaced => Case::ReplacedRefused,
             Outdated::Replaced { .. } => {
@@ -298,6 +317,10 @@ impl Cluster {
             return Ok(());
         };
         let Some(Answer { testimony: Some(testimony), map, .. }) = self.answer(id, peer) else { return Ok(()) };
+        // A starting node that may change sides shows its ledger only to other starting nodes.
+        if map.is_none() && self.machines[&peer].accepts_rollback {
+            return Ok(());
+        }
         match process.ledger.meet(&testimony) {
             Meeting::Agreed if map.is_some() => {
                 self.machine(id).process_mut().map(|process| process.links.insert(peer));
@@ -360,7 +383,7 @@ impl Cluster {
     fn request(&mut self, id: NodeId, name: &'static str, key: String) -> Checked {
         self.connections += 1;
         let connection = self.connections;
-        let port = if key.ends_with(['0', '2', '4', '6', '8']) { Port::Plain } else { Port::Cluster };
+        let port = if is_sharded(&key) { Port::Cluster } else { Port::Plain };
         let words =
             [Bytes::from(name), Bytes::from(key.clone())].into_iter().chain((name == "SET").then(|| Bytes::from("1")));
         self.requests.insert(connection, key);

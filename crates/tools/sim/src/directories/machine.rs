@@ -3,7 +3,7 @@
 use super::volume::Volume;
 use crate::node::{Identity, SimNode, Start};
 use crate::plan::Shape;
-use cluster::directories::{Ledger, Outdated, Return, Shards, Testimony};
+use cluster::directories::{Ledger, Outdated, PeerMaps, Return, Shards, Testimony};
 use cluster::{ClusterMap, ClusterVersion};
 use node::Origin;
 use protocol::peer::DirectoryStatus;
@@ -42,10 +42,13 @@ pub struct Machine {
     pub state: State,
     /// The directories that have installed a snapshot here.
     pub rebuilt: BTreeSet<u64>,
+    /// The setting `join.accept_rollback`.
+    pub accepts_rollback: bool,
 }
 
 /// A peer's answer to a handshake.
 pub struct Answer {
+    pub node: NodeId,
     pub status: DirectoryStatus,
     pub testimony: Option<Testimony>,
     pub map: Option<Arc<ClusterMap>>,
@@ -69,7 +72,7 @@ impl Machine {
         };
         let joined = map.as_ref().map_or(0, |map| map.nodes[&asker.0].joined);
         let testimony = ledger.map(|ledger| Testimony { ledger: ledger.clone(), joined });
-        Some(Answer { status: self.volume.status.clone(), testimony, map })
+        Some(Answer { node: self.id, status: self.volume.status.clone(), testimony, map })
     }
 
     /// Makes an empty directory an initial member of the cluster of these directories.
@@ -111,6 +114,9 @@ impl Machine {
         rng: &mut Rng,
     ) -> Result<(), String> {
         let Volume { disks, saved, .. } = &mut self.volume;
+        if let Some(Return { adopted: Some(map), kept, .. }) = &returning {
+            Start::adopt_history(disks, map, kept)?;
+        }
         let (Some((_, saved)), Some(identity)) = (saved, &mut disks.identity) else { return Err("it is empty".into()) };
         let mut ledger = Ledger::from_json(&saved.to_json())?;
         let kept = returning.as_ref().map_or(Shards::All, |decided| decided.kept.clone());
@@ -128,4 +134,8 @@ impl Machine {
 
 pub fn testimonies(answers: &[Answer]) -> Vec<Testimony> {
     answers.iter().filter_map(|answer| answer.testimony.clone()).collect()
+}
+
+pub fn maps(answers: &[Answer]) -> PeerMaps {
+    answers.iter().filter_map(|answer| Some((answer.node.0, answer.map.clone()?))).collect()
 }

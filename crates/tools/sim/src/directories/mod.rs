@@ -10,9 +10,12 @@
 //! - An acknowledged write that a current directory had is read at the end, unless it was set aside on a fork's advice.
 //! - All replicas end equal.
 //! - Only an old copy causes a fork, and a directory is called replaced only after its replacement has installed a snapshot.
+//!
+//! Some later seeds run another history instead, in which a node leaves its side of a fork (`sides`).
 
 mod cluster;
 mod machine;
+mod sides;
 mod volume;
 
 use crate::layers::Cases;
@@ -61,7 +64,8 @@ enum Case {
 /// Runs the history of a seed.
 pub(crate) fn run(seed: u64) -> Outcome {
     let mut history = History::new(seed);
-    let ran = catch_unwind(AssertUnwindSafe(|| history.run()));
+    let ran =
+        catch_unwind(AssertUnwindSafe(|| if sides::has_seed(seed) { history.change_sides() } else { history.run() }));
     let failure = ran.unwrap_or_else(|payload| Err(Failure::Panic(words_of(payload.as_ref())))).err();
     Outcome { failure, ..history.cluster.into_outcome() }
 }

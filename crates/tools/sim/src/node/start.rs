@@ -191,6 +191,18 @@ impl Start {
         Ok(Start { process, recovered: report })
     }
 
+    /// Leaves an engine with only the replicas of `kept`, and with its peers' map, as `DataDir::adopt_history` does.
+    ///
+    /// # Errors
+    /// The engine's error message.
+    pub fn adopt_history(disks: &mut Disks, map: &ClusterMap, kept: &Shards) -> Result<(), String> {
+        let store = disks.open_store(StoreOptions::default())?;
+        for replica in store.replicas().iter().filter(|replica| !kept.contains(replica.shard().0)) {
+            store.remove_replica(replica.shard()).map_err(|e| e.to_string())?;
+        }
+        store.put_local(MAP_RECORD, map.to_json()).map_err(|e| e.to_string())
+    }
+
     /// Gives an engine its number ahead of the node's first start, and returns it.
     ///
     /// # Errors

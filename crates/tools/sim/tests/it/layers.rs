@@ -87,8 +87,8 @@ fn a_cluster_and_its_copy_never_share_a_timeline() {
 /// Each combination of what the three nodes start from.
 #[test]
 fn no_wrong_data_directory_loses_a_write() {
-    // In the last two, a fork outlasts the return of all current directories.
-    check_seeds(Layer::Directories, (0..125).chain([132, 3877]));
+    // In 132 and 3877, a fork outlasts the return of all current directories. In 3880, a node changes sides.
+    check_seeds(Layer::Directories, (0..125).chain([132, 3877, 3880]));
 }
 
 #[test]

@@ -9,11 +9,16 @@ use crate::damage::damaged_shards;
 use api::Finding;
 use api::Severity::{Critical, Warning};
 use futures_util::future::join4;
-use host::Node;
+use host::{Node, redundancy};
 use std::sync::Arc;
 
 pub async fn findings(node: Arc<Node>) -> Vec<Finding> {
     let mut findings = topology::of_map(&node.shared.table().map, node.config.cluster_version_max);
+    if !redundancy::has_majority(&node) {
+        let too_few = findings.iter_mut().filter(|finding| finding.check == "too-few-replicas");
+        too_few
+            .for_each(|finding| finding.remedy = "first regain a majority; `polder cluster plan` says how".to_owned());
+    }
     let (differences, names) = (settings::differences(node.clone()), certificate_names::findings(&node));
     let (damaged, differences, names, sites) =
         join4(damaged_shards(&node), differences, names, sites::findings(&node)).await;

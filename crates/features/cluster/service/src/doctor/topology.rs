@@ -24,7 +24,8 @@ pub fn of_map(map: &ClusterMap, cluster_version_max: ClusterVersion) -> Vec<Find
         let count = redundancy::under_replicated(map).len();
         let shards = if count == 1 { "shard has" } else { "shards have" };
         let message = format!("{count} {shards} fewer than 3 replicas, so losing one node can lose data");
-        add(Critical, "too-few-replicas", message, &remedy);
+        let severity = if redundancy::deliberate(map).is_some() { Warning } else { Critical };
+        add(severity, "too-few-replicas", message, &remedy);
     } else if nodes.len() < 3 {
         let message =
             format!("only {} of the nodes can hold data, so losing one stops the cluster or loses data", nodes.len());
