@@ -72,11 +72,11 @@ pub(super) fn confirm(
     hello: &mut Hello,
     entrance: &Entrance<'_>,
 ) -> Result<(Ledger, Option<Return>), StartError> {
-    let (found, reason) = (data.ledger(), WaitReason::default());
+    let (mut found, reason) = (data.ledger(), WaitReason::default());
     (hello.directory_status, hello.joined, hello.incarnation_number) =
         (directory_status(data), data.joined(), data.incarnation_number());
     let returning =
-        entrance.wait(&reason, confirm_identity(config, hello, (data, &found), &entrance.peer, &reason))??;
+        entrance.wait(&reason, confirm_identity(config, hello, (data, &mut found), &entrance.peer, &reason))??;
     match &returning {
         Some(decided @ Return { adopted: Some(_), .. }) => leave_history(config.node, data, decided)?,
         Some(Return { kept: Shards::Only(kept), is_rollback, .. }) => tracing::warn!(

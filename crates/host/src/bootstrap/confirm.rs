@@ -5,14 +5,14 @@ use crate::datadir::{DataDir, FoundLedger};
 use crate::error::StartError;
 use crate::net::Listener;
 use cluster::Refused;
-use cluster::directories::{Return, Verdict};
+use cluster::directories::{Return, Testimony, Verdict};
 use config::Config;
 use protocol::peer::Hello;
 use std::ops::ControlFlow;
 use std::time::Instant;
 
 /// Waits until no peer disputes that this process is the node named in `hello`. Returns how the directory becomes the node's current one
-/// again, if another has run since.
+/// again, if another has run since. The ledger notes the peers that are on another side of a fork.
 ///
 /// The data directory may be an old copy that lacks the votes and acknowledgements of later processes. Only the nodes
 /// that received those are sure to know of them: the candidate that got a vote, or the leader that counted an
@@ -27,14 +27,14 @@ use std::time::Instant;
 pub async fn confirm_identity(
     config: &Config,
     hello: &Hello,
-    (data, found): (&DataDir, &FoundLedger),
+    (data, found): (&DataDir, &mut FoundLedger),
     listener: &Listener,
     reason: &WaitReason,
 ) -> Result<Option<Return>, StartError> {
     let (keeps_ledger, wants_map) = (!found.was_lost, config.accepts_rollback);
     let hello = Hello { asks_only: true, keeps_ledger, wants_map, ..hello.clone() };
     let (begun, map) = (Instant::now(), data.last_map());
-    let round = async || -> Round<Option<Return>> {
+    let round = async || -> Round<(Option<Return>, Vec<Testimony>)> {
         let responses = query_all(config, listener.transport(), &config.peers, &hello).await;
         match responses.refused() {
             Some(Refused { why, .. }) if begun.elapsed() >= identity_grace(config) => Err(StartError::Refused(why)),
@@ -43,11 +43,14 @@ pub async fn confirm_identity(
                 let rollback = config.accepts_rollback.then_some(&responses.maps);
                 let verdict = found.ledger.judge(&responses.testimonies(), map.as_ref(), rollback);
                 data.mark_redundant(matches!(&verdict, Verdict::Refuse(outdated) if outdated.is_redundant()));
-                follow(verdict, &responses)
+                Ok(follow(verdict, &responses)?.map_break(|returning| (returning, responses.testimonies())))
             }
         }
     };
-    run_rounds_with(config, &hello.directory_status, Some(&found.ledger), listener, reason, round).await
+    let (returning, answers) =
+        run_rounds_with(config, &hello.directory_status, Some(&found.ledger), listener, reason, round).await?;
+    answers.iter().for_each(|answer| found.ledger.note_side(&answer.ledger, found.ledger.is_fork_of(&answer.ledger)));
+    Ok(returning)
 }
 
 fn follow(verdict: Verdict, responses: &Responses) -> Round<Option<Return>> {

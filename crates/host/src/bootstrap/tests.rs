@@ -75,17 +75,17 @@ async fn one_objection_rejects_a_copied_directory_despite_a_majority() {
     let mut config = load(&Sources { overrides: vec![data_dir], ..Sources::default() }).unwrap();
     config.raft.election_timeout = Duration::from_millis(20);
     let data = crate::datadir::DataDir::open(&config, 1, 1).unwrap();
-    let found = data.ledger();
+    let mut found = data.ledger();
     let hello = Hello::new(config.cluster.clone(), config.node, 1);
     let listener = crate::net::BoundPort::new(([127, 0, 0, 1], 0).into(), "a test")
         .unwrap()
         .listen(&crate::net::Transport::default(), tls::Service::Http)
         .unwrap();
     other(&mut config, 2, Duration::ZERO, None).await;
-    let believed = confirm_identity(&config, &hello, (&data, &found), &listener, &WaitReason::default()).await;
+    let believed = confirm_identity(&config, &hello, (&data, &mut found), &listener, &WaitReason::default()).await;
     assert!(believed.is_ok(), "{believed:?}");
     other(&mut config, 3, Duration::from_millis(50), Some("a copy")).await;
-    let refused = confirm_identity(&config, &hello, (&data, &found), &listener, &WaitReason::default()).await;
+    let refused = confirm_identity(&config, &hello, (&data, &mut found), &listener, &WaitReason::default()).await;
     assert!(matches!(&refused, Err(StartError::Refused(why)) if why == "a copy"), "{refused:?}");
 }
 

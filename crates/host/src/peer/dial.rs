@@ -165,7 +165,7 @@ async fn open(
         return Err(LinkError::Refused(refused.why).into());
     }
     if let Some(((witness, before), answer)) = before.zip(theirs.testimony.as_deref()) {
-        witness.meet(node, peer, before, answer)?;
+        witness.meet(node, before, answer)?;
     }
     if theirs.asks_only {
         return Err(LinkError::NotReady.into());

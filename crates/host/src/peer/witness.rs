@@ -106,10 +106,10 @@ impl Witness {
     }
 
     /// Judges a peer's answer. `before` is the ledger from before the handshake. An outdated directory restarts the node.
-    pub(super) fn meet(&self, node: &Node, peer: NodeId, before: Ledger, answer: &Testimony) -> Result<(), LinkError> {
+    pub(super) fn meet(&self, node: &Node, before: Ledger, answer: &Testimony) -> Result<(), LinkError> {
         let ours = before.with_own(self.ledger.lock().own().clone());
         let (meeting, is_forked) = (ours.meet(answer), ours.is_fork_of(&answer.ledger));
-        self.ledger.lock().note_side(peer, is_forked);
+        self.ledger.lock().note_side(&answer.ledger, is_forked);
         match meeting {
             Meeting::Agreed => Ok(()),
             Meeting::PeerOutdated if is_forked => Err(LinkError::Forked),

@@ -176,8 +176,8 @@ impl Ledger {
     }
 
     /// Notes whether a peer's answer has shown it on another side of a fork.
-    pub fn note_side(&mut self, peer: NodeId, is_forked: bool) {
-        self.is_dirty |= if is_forked { self.forked.insert(peer.0) } else { self.forked.remove(&peer.0) };
+    pub fn note_side(&mut self, peer: &Ledger, is_forked: bool) {
+        self.is_dirty |= if is_forked { self.forked.insert(peer.node) } else { self.forked.remove(&peer.node) };
     }
 
     /// Whether a peer was on another side of a fork when it last answered.

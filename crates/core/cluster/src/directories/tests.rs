@@ -313,10 +313,10 @@ fn a_node_that_has_voted_on_both_sides_takes_no_replica_along() {
 fn a_fork_is_remembered_until_the_peer_has_changed_sides() {
     let [mut n1, n2, n3] = forked();
     assert!(Testimony::are_forked(answers(&[&n1, &n2]).iter()) && !Testimony::are_forked(answers(&[&n2, &n3]).iter()));
-    n1.note_side(NodeId(2), n1.is_fork_of(&n2));
+    n1.note_side(&n2, n1.is_fork_of(&n2));
     let mut restarted = Ledger::from_json(&n1.advanced(NOW).unwrap().to_json()).unwrap();
     assert!(restarted.was_forked(NodeId(2)) && !restarted.was_forked(NodeId(3)));
-    restarted.note_side(NodeId(2), false);
+    restarted.note_side(&n2, false);
     assert!(!restarted.was_forked(NodeId(2)));
 }
 
