@@ -129,7 +129,8 @@ mod tests {
         let data = DataDir::open(&config, 1, 5).unwrap();
         let store = Store::open(Arc::new(MemEngine::new()), StoreOptions::default()).unwrap();
         let theirs = bootstrap([(1, NodeRecord::at("n1", [1, 2, 3, 4, 5]))].into(), 1);
-        let ours = ClusterMap { version: 9, ..theirs.clone() };
+        let mut ours = theirs.clone();
+        ours.version = 9;
         save_map(&store, &ours).unwrap();
         save_map_copy(dir.path(), &ours).unwrap();
         save_users(&store, &access::Users::default()).unwrap();
