@@ -20,7 +20,8 @@ from .telemetry import COST_MAX, KEYS, START_SECONDS, WORK, CountedNode, compare
 # None of these calls another. The tick is periodic, and weighs too much because callgrind slows the requests down.
 ENTRY_POINTS = re.compile(
     r"(?:gateway::.*::(admit_tenant_at_once|admit_tenant)"
-    r"|port_redis::connection::tenant::(begin_wake|count_wake|count_request|count_reply)"
+    r"|port_redis::task::(begin_wake)"
+    r"|redis_connection::tenant::(count_wake|count_request|count_reply)(?:::<.*>)?"
     r"|host::worker::tenant::BatchTimer>?::(begin_batch|end_batch)"
     r"|host::process::tenants::Ticker>?::(tick))(?:'\d+)?$"
 )

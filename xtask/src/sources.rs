@@ -38,6 +38,7 @@ const CORE: &[&str] = &[
     "gateway",
     "ports/consul/codec",
     "ports/dns/codec",
+    "ports/redis/connection",
 ];
 
 /// What gives the outside world away, and what to do instead.

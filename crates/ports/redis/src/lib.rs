@@ -1,6 +1,7 @@
 //! The Redis ports: accepting connections, one task for each, and closing idle or stalled ones.
 //!
-//! A `connection` is a state machine without I/O, and its `task` owns the socket. `export` produces RDB files. The HTTP data API
+//! A connection is a state machine without I/O (`redis-connection`). Its `task` owns the socket, and its `shell` leads to the node.
+//! `export` produces RDB files. The HTTP data API
 //! runs its commands through the same connection ([`run_batch`]).
 //!
 //! Invariants: replies leave in command order. No connection is served before this node knows the users. A connection's requests
@@ -8,15 +9,14 @@
 //!
 //! Not here: the wire format (`protocol`), authorising and routing commands (`gateway`), and what a command does (`state`).
 
-mod connection;
 mod export;
+mod shell;
 mod task;
 
 pub use export::Exports;
 pub use task::{Batch, Replies, run_batch};
 
 use command::Reply;
-use connection::Connection;
 use gateway::Port;
 use host::admin::audience::refuses_remote_clients;
 use host::login::{self, Credentials};
@@ -72,8 +72,7 @@ async fn accept(node: Arc<Node>, exports: Arc<Exports>, stream: Stream, port: Po
     match node.gateway.clients.connect(from.to_string(), here, clock::now(), handle) {
         Ok(client) => {
             client.set_namespace(port.namespace());
-            let mut task =
-                Task::new(Connection::new(node, client, mailbox, port), Channel::Socket(stream), Some(exports));
+            let mut task = Task::new(shell::open(node, client, mailbox, port), Channel::Socket(stream), Some(exports));
             task.serve().await;
         }
         Err(reply) => {

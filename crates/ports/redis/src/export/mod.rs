@@ -19,7 +19,7 @@ pub use coordinator::{Export, ExportEvent};
 
 use host::Node;
 use parking_lot::Mutex;
-use session::Session;
+use session::SnapshotStream;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use stdx::NodeId;
@@ -50,7 +50,7 @@ pub struct Exports {
     node: Arc<Node>,
     permits: Arc<Semaphore>,
     /// By the coordinating node and the ID that it chose.
-    sessions: Mutex<BTreeMap<(NodeId, u64), Arc<Session>>>,
+    sessions: Mutex<BTreeMap<(NodeId, u64), Arc<SnapshotStream>>>,
 }
 
 impl Exports {

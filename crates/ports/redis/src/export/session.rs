@@ -28,8 +28,8 @@ const CATCH_UP_POLL: Duration = Duration::from_millis(10);
 
 type SessionKey = (NodeId, u64);
 
-/// Dropping it stops its thread, which releases the snapshots.
-pub(super) struct Session {
+/// The encoded pieces of one session's snapshots. Dropping the stream stops its thread, which releases the snapshots.
+pub(super) struct SnapshotStream {
     last_used: Mutex<Instant>,
     cursor: tokio::sync::Mutex<Cursor>,
 }
@@ -40,7 +40,7 @@ struct Cursor {
     latest: Option<(u64, Answer)>,
 }
 
-impl Session {
+impl SnapshotStream {
     async fn read(&self, number: u64) -> Answer {
         let mut cursor = self.cursor.lock().await;
         match &cursor.latest {
@@ -67,7 +67,7 @@ impl Exports {
         Ok(Piece::Pending)
     }
 
-    fn renew_session(&self, key: SessionKey) -> Result<Arc<Session>, ExportError> {
+    fn renew_session(&self, key: SessionKey) -> Result<Arc<SnapshotStream>, ExportError> {
         let session = self.sessions.lock().get(&key).cloned().ok_or_else(|| {
             Unavailable(format!("node {} has lost its snapshots: it restarted or was cut off", self.node.id.0))
         })?;
@@ -106,7 +106,7 @@ impl Exports {
             )));
         }
         let cursor = tokio::sync::Mutex::new(Cursor { pieces, latest: None });
-        sessions.insert(key, Arc::new(Session { last_used: Mutex::new(Instant::now()), cursor }));
+        sessions.insert(key, Arc::new(SnapshotStream { last_used: Mutex::new(Instant::now()), cursor }));
         tasks::spawn("export", expire(Arc::downgrade(self), key));
         Ok(())
     }

@@ -1,7 +1,7 @@
 //! Runs the commands of an HTTP request on a connection without a socket, so that every rule of the Redis ports applies to them.
 
 use super::{Channel, Task};
-use crate::connection::Connection;
+use crate::shell;
 use access::Identity;
 use bytes::{Bytes, BytesMut};
 use command::{Args, Reply};
@@ -126,7 +126,7 @@ pub async fn run_batch(node: Arc<Node>, batch: Batch) -> Result<Replies, Reply> 
         reply_bytes_max,
         deadline: Box::pin(tokio::time::sleep(TIMEOUT)),
     };
-    let mut connection = Connection::new(node, client, mailbox, Port::Plain);
+    let mut connection = shell::open(node, client, mailbox, Port::Plain);
     connection.log_in_over_http(identity, &namespace).inspect_err(|_| connection.unregister())?;
     let mut task = Task::new(connection, Channel::Batch(Box::new(channel)), None);
     task.serve().await;

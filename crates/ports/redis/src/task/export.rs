@@ -8,13 +8,13 @@
 //! An error before the file is a reply. A later one is a reply only in the second form; the first ends without its mark.
 
 use super::Task;
-use crate::connection::PendingExport;
 use crate::export::{Export, ExportError, ExportEvent};
 use bytes::Bytes;
 use command::Reply;
 use gateway::ExportRequest;
 use host::clock;
 use protocol::resp::{Version, encode};
+use redis_connection::PendingExport;
 use std::future::poll_fn;
 use std::io;
 use std::time::Duration;
@@ -65,7 +65,7 @@ impl Task {
         let mut has_begun = false;
         loop {
             let event = self.while_allowed(export.next()).await??;
-            self.connection.check_export()?;
+            self.check_export()?;
             let is_end = matches!(event, ExportEvent::End);
             let bytes = match event {
                 ExportEvent::Waiting if request.is_chunked => chunk(&export, Bytes::new()),
@@ -97,27 +97,42 @@ impl Task {
         }
     }
 
+    /// Marks the client as active, unless the export has to end.
+    fn check_export(&mut self) -> Result<(), ExportError> {
+        let mailbox = &self.connection.shell().mailbox;
+        if mailbox.is_draining() {
+            return Err(ExportError::Unavailable("the node is shutting down".to_owned()));
+        }
+        if mailbox.is_closed() || !self.connection.continue_export() {
+            return Err(ExportError::Failed(
+                "the client was killed, or has lost its permission or its namespace".to_owned(),
+            ));
+        }
+        Ok(())
+    }
+
     /// Waits for the cluster. The client does not count as idle meanwhile.
     async fn while_allowed<T>(&mut self, work: impl Future<Output = T>) -> Result<T, ExportError> {
         let mut work = std::pin::pin!(work);
         loop {
             match timeout(CHECK_INTERVAL, &mut work).await {
                 Ok(done) => return Ok(done),
-                Err(_) => self.connection.check_export()?,
+                Err(_) => self.check_export()?,
             }
         }
     }
 
     /// Writes one piece. The client has `repl-timeout` to take it, so a stalled one does not pin the snapshots.
     async fn write_export(&mut self, mut bytes: &[u8]) -> Result<(), ExportError> {
-        let limit =
-            Duration::from_secs(self.connection.node().gateway.settings.value("repl-timeout").parse().unwrap_or(0));
+        let limit = Duration::from_secs(
+            self.connection.shell().node.gateway.settings.value("repl-timeout").parse().unwrap_or(0),
+        );
         let began = Instant::now();
         while !bytes.is_empty() {
             match timeout(CHECK_INTERVAL, self.write_some(bytes)).await {
                 Ok(Ok(written)) => bytes = &bytes[written..],
                 Ok(Err(error)) => return Err(ExportError::Failed(format!("the client is gone: {error}"))),
-                Err(_) => self.connection.check_export()?,
+                Err(_) => self.check_export()?,
             }
             if !bytes.is_empty() && began.elapsed() > limit {
                 return Err(ExportError::Failed(format!("the client has stalled for {limit:?} (repl-timeout)")));

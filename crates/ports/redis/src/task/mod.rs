@@ -11,9 +11,11 @@ mod waits;
 pub use batch::{Batch, Replies, run_batch};
 pub use channel::Channel;
 
-use super::connection::{Connection, End, Input, READ_BYTES, begin_wake};
 use crate::export::Exports;
-use host::mailbox::Mail;
+use crate::shell::{self, Connection, NodeShell};
+use host::clock;
+use host::mailbox::{Delivery, Mail};
+use redis_connection::{End, Input, READ_BYTES};
 use stalled::Stalled;
 use std::cell::RefCell;
 use std::future::poll_fn;
@@ -21,6 +23,7 @@ use std::io;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
+use stdx::Mono;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, ReadBuf};
 use waits::Waits;
 
@@ -36,6 +39,8 @@ thread_local! {
 pub struct Task {
     connection: Connection,
     channel: Channel,
+    /// Answers that have left the mailbox, until the connection takes them in the same wake.
+    deliveries: Vec<Delivery>,
     waits: Option<Box<Waits>>,
     stalled: Option<Box<Stalled>>,
     /// `None` for a batch of the admin API.
@@ -47,7 +52,7 @@ impl Task {
         if let Some(certificate) = channel.client_certificate() {
             connection.present_certificate(certificate.clone());
         }
-        Task { connection, channel, waits: None, stalled: None, exports }
+        Task { connection, channel, deliveries: Vec::new(), waits: None, stalled: None, exports }
     }
 
     /// Serves until the connection ends. It borrows, because a future that owned the task would hold it twice.
@@ -57,6 +62,8 @@ impl Task {
         if let Some(export) = self.connection.take_export(end) {
             Box::pin(self.send_export(*export)).await;
         }
+        // Work that is still done for the connection is dropped.
+        self.connection.shell().mailbox.close();
         self.connection.close(end);
         if end == End::Orderly && self.connection.is_closing() {
             // Boxed, so that its buffer does not enlarge every connection's future.
@@ -69,6 +76,9 @@ impl Task {
         loop {
             let Ok(input) = poll_fn(|cx| self.poll_input(cx)).await else { return End::Failed };
             let woke = begin_wake();
+            if !self.deliveries.is_empty() {
+                self.connection.deliver(self.deliveries.drain(..).map(shell::delivery));
+            }
             if let Some(end) = self.connection.handle(input) {
                 return end;
             }
@@ -89,9 +99,17 @@ impl Task {
     /// Polls the sources of inputs in order of priority.
     fn poll_input(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Input>> {
         if self.stalled.as_mut().is_some_and(|stalled| stalled.poll_evicted(cx).is_ready()) {
-            return Poll::Ready(Ok(Input::Mail(Mail::Closed)));
+            return Poll::Ready(Ok(Input::Killed));
         }
-        if let Poll::Ready(input) = self.connection.poll_node(cx) {
+        if let Poll::Ready(mail) = self.connection.shell().mailbox.poll(cx, &mut self.deliveries) {
+            return Poll::Ready(Ok(match mail {
+                Mail::Answers => Input::Ready,
+                Mail::Pushes => Input::Pushes,
+                Mail::Unblock(number, how) => Input::Unblock(number, how),
+                Mail::Closed => Input::Killed,
+            }));
+        }
+        if let Some(input) = self.connection.node_input() {
             return Poll::Ready(Ok(input));
         }
         let deadline = self.connection.deadline();
@@ -144,7 +162,7 @@ impl Task {
                 let waits = self.waits.get_or_insert_default();
                 effects
                     .into_iter()
-                    .for_each(|effect| waits.start(effect, self.connection.node().clone(), &self.channel));
+                    .for_each(|effect| waits.start(effect, self.connection.shell().node.clone(), &self.channel));
             }
             self.write()?;
             if !self.connection.has_work(step) {
@@ -176,7 +194,12 @@ impl Task {
     #[cold]
     fn account_backlog(&mut self) -> usize {
         let is_stalled = self.is_stalled();
-        let open = || Box::new(Stalled::new(self.connection.open_backlog(self.channel.remote_addr())));
+        let open = || {
+            let NodeShell { node, mailbox, .. } = self.connection.shell();
+            let backlog = node.memory.backlogs.open("redis", self.channel.remote_addr());
+            backlog.add_queue(mailbox);
+            Box::new(Stalled::new(backlog))
+        };
         let stalled = self.stalled.get_or_insert_with(open);
         let ahead_bytes = stalled.ahead_bytes();
         if is_stalled || ahead_bytes > 0 {
@@ -199,4 +222,10 @@ impl Task {
         };
         let _ = tokio::time::timeout(LINGER, discard).await;
     }
+}
+
+/// Reads the clock for the tenant's account. Not inlined, so that profiles show its cost.
+#[inline(never)]
+fn begin_wake() -> Mono {
+    clock::now()
 }

@@ -4,9 +4,9 @@
 //! is read ahead and kept, as far as the budget for streams allows. A client that still does not read is closed as a laggard.
 
 use super::Channel;
-use crate::connection::{READ_BYTES, Unread};
 use futures_util::future::BoxFuture;
 use host::backlog::{Backlog, Charge, Kind, SWEEP_INTERVAL};
+use redis_connection::{READ_BYTES, Unread};
 use std::collections::VecDeque;
 use std::io;
 use std::pin::Pin;

@@ -1,12 +1,12 @@
 //! The futures and the timer behind a connection's effects.
 
 use super::Channel;
-use crate::connection::{Effect, Input, Question};
 use command::Reply;
 use futures_util::future::BoxFuture;
 use gateway::Verdict;
 use host::login::{self, Credentials, LoginError, Port};
 use host::{Node, clock};
+use redis_connection::{Effect, Input, Question};
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -33,7 +33,8 @@ impl Waits {
             Effect::Authenticate { certified: Some(identity), .. } => {
                 self.command = Some(Box::pin(async { Input::Verdict(Verdict::Accepted(identity)) }));
             }
-            Effect::Authenticate { credentials, certified: None } => {
+            Effect::Authenticate { user, secret, certified: None } => {
+                let credentials = Credentials::Password { user, secret };
                 self.command = Some(Box::pin(authenticate(node, credentials, channel.remote_addr())));
             }
             Effect::AwaitAudit(ticket) => {

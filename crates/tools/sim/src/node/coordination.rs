@@ -1,6 +1,6 @@
 //! The node's own requests to the coordination namespace, routed as `Api::answer` in crates/ports/etcd/src/call.rs routes them.
 
-use super::connection::etcd_shard;
+use super::etcd_client::etcd_shard;
 use super::{NodeEffect, SimNode, Waiter};
 use cluster::Freshness;
 use command::{Coordinate, Fault};

@@ -5,14 +5,14 @@ mod audit;
 mod backups;
 mod ballast;
 mod clients;
-mod connection;
 mod control;
 mod coordination;
 mod disks;
-mod etcd_session;
+mod etcd_client;
 mod identity;
 mod peers;
 mod purging;
+mod redis;
 mod restore;
 mod start;
 mod watching;
@@ -20,7 +20,7 @@ mod worker;
 
 pub use audit::StoredLog;
 pub use ballast::{BALLAST_KEYS, BALLAST_SHARD, ballast_key};
-pub use connection::NoHandle;
+pub use clients::NoHandle;
 pub use disks::Disks;
 pub use identity::Identity;
 pub use start::{Start, gateway, record, records};
@@ -28,9 +28,9 @@ pub use watching::Wake;
 
 use crate::invariants::{Broken, Seen};
 
+use clients::Connection;
 use cluster::{AdminCommand, ClusterMap, Eligibility, Feature, ForwardedReply, NodeRecord, PeerMessage, Request};
 use command::{Fault, Reply};
-use connection::Connection;
 use gateway::Gateway;
 use node::{
     ConsensusInput, DispatchOutput, Dispatcher, Liveness, LivenessOutput, Read, RouteTable, Shared, StateInput, Task,
@@ -157,13 +157,13 @@ pub struct SimNode {
     /// The cluster maps before and after the changes that the world has not taken yet.
     map_change: Option<(Arc<ClusterMap>, Arc<ClusterMap>)>,
     shared: Arc<Shared>,
-    gateway: Gateway,
+    gateway: Arc<Gateway>,
     dispatcher: Dispatcher<Waiter>,
     liveness: Liveness,
     links: BTreeSet<NodeId>,
     workers: Vec<Worker>,
     store: Store,
-    connections: BTreeMap<u64, Box<Connection>>,
+    connections: BTreeMap<u64, Connection>,
     watching: Watching,
     audit: audit::AuditWriter,
     backups: backups::Backups,
@@ -445,14 +445,8 @@ impl SimNode {
     fn answer_at(&mut self, to: Waiter, outcome: Result<Reply, Fault>, index: u64, out: &mut Vec<NodeEffect>) {
         match to {
             Waiter::Client { connection, slot, part, .. } => {
-                let Some(opened) = self.connections.get_mut(&connection) else { return };
-                opened.deliver(slot, part, outcome, index, &self.shared.table());
-                let replies = opened.ready();
-                if !replies.is_empty() {
-                    out.push(NodeEffect::Replies(connection, replies));
-                }
-                if opened.has_more() {
-                    out.push(NodeEffect::GoOn(connection));
+                if let Some(opened) = self.connections.get_mut(&connection) {
+                    opened.deliver((slot, part), outcome, index, &self.shared.table(), out);
                 }
             }
             Waiter::Peer { node, id, client, .. } => {

@@ -1,7 +1,7 @@
 //! Starts a process from its disks, as crates/server/src/assembly.rs does.
 
 use super::backups::Backups;
-use super::etcd_session::TOKEN_KEY;
+use super::etcd_client::TOKEN_KEY;
 use super::watching::Watching;
 use super::worker::Worker;
 use super::{Disks, NodeEffect, SimNode};
@@ -158,7 +158,7 @@ impl Start {
             let state = StateSide::new(id, state_config(shape, cluster_version), boot.states, rng.fork());
             workers.push(Worker::new(consensus, state, writer));
         }
-        let gateway = gateway(id, now);
+        let gateway = Arc::new(gateway(id, now));
         gateway.audit.adopt_map(&shared.table().map);
         let process = SimNode {
             audit: Default::default(),

@@ -1,7 +1,7 @@
 //! Watchers of the etcd namespace, served by a `Hub` as in crates/ports/etcd/src/watch.rs: one tail of events for the
 //! node, and reads of the history for streams that are behind. Each `await` of the server is a `Wake` event here.
 
-use super::connection::etcd_shard;
+use super::etcd_client::etcd_shard;
 use super::{NodeEffect, SimNode, Waiter};
 use cluster::Freshness;
 use command::{Coordinate, Fault, Reply};

@@ -1,6 +1,6 @@
 //! The one command that may wait before it runs. Later commands stay in the input.
 
-use super::Connection;
+use super::{Connection, Shell};
 use command::Args;
 use gateway::{LoginAttempt, PausedCommand};
 use stdx::Mono;
@@ -26,11 +26,13 @@ pub(super) enum Wait {
 }
 
 impl Wait {
+    #[inline]
     pub(super) fn is_none(&self) -> bool {
         matches!(self, Wait::None)
     }
 
     /// When the wait ends at the latest.
+    #[inline]
     pub(super) fn deadline(&self) -> Option<Mono> {
         match self {
             Wait::Pause(command) => Some(command.until),
@@ -40,7 +42,13 @@ impl Wait {
     }
 }
 
-impl Connection {
+impl<S: Shell> Connection<S> {
+    /// Whether the next command waits for an answer: to a blocking command, or to all requests in flight.
+    pub fn awaits_answer(&self) -> bool {
+        self.pipeline.blocked().is_some()
+            || (matches!(self.wait, Wait::InFlight(_)) && !self.state.has_nothing_in_flight())
+    }
+
     pub(super) fn begin_wait(&mut self, wait: Wait) {
         assert!(self.wait.is_none(), "no command runs while another waits");
         if matches!(wait, Wait::Pause(_)) {
@@ -73,7 +81,7 @@ impl Connection {
                     let (now, wall) = self.refresh();
                     self.command(command.words, now, wall);
                     self.end_batch(wall);
-                    self.submit();
+                    self.shell.submit();
                 }
             }
             Wait::Delay(args, _) => self.wait = Wait::Due(args),

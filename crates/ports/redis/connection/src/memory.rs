@@ -4,14 +4,9 @@
 //! socket is not read until the request leaves the wait queue. If that takes longer than `timeouts.busy`, the request is
 //! answered with `BUSY` and dropped as it arrives, and the connection goes on.
 
-use super::{Connection, Effect, ReplyOptions};
+use super::{Connection, Delivery, Demand, Effect, ReplyOptions, Shell};
 use command::{Fault, Reply};
-use host::backlog::Backlog;
-use host::clock;
-use host::mailbox::Delivery;
 use node::{LARGE_BYTES, WRITE_COPIES};
-use std::net::SocketAddr;
-use std::sync::Arc;
 use std::time::Duration;
 use stdx::Mono;
 
@@ -32,15 +27,18 @@ pub(super) enum Admission {
 
 impl Admission {
     /// Whether memory is reserved for all of the current word.
+    #[inline]
     pub(super) fn is_reserved(&self) -> bool {
         matches!(self, Admission::Admitted(Some(_)))
     }
 
+    #[inline]
     pub(super) fn is_waiting(&self) -> bool {
         matches!(self, Admission::Waiting)
     }
 
     /// When that reservation ends.
+    #[inline]
     pub(super) fn deadline(&self) -> Option<Mono> {
         if let Admission::Admitted(until) = self { *until } else { None }
     }
@@ -49,20 +47,22 @@ impl Admission {
         *self = Admission::Admitted(None);
     }
 
-    fn reserved() -> Admission {
-        Admission::Admitted(Some(clock::now() + RESERVATION_TIME))
+    fn reserved(now: Mono) -> Admission {
+        Admission::Admitted(Some(now + RESERVATION_TIME))
     }
 }
 
 /// The memory that a connection holds because its client does not read.
 pub struct Unread {
+    /// Bytes of replies.
     pub reply_bytes: usize,
+    /// Bytes of pushes.
     pub push_bytes: usize,
     /// Bytes that show progress in this wake. Working off the input counts too, even if its replies are small.
     pub progress_bytes: u64,
 }
 
-impl Connection {
+impl<S: Shell> Connection<S> {
     /// Decides about the request that is being received. Returns whether it was refused.
     pub(super) fn admit(&mut self) -> bool {
         let own = self.memory.bytes();
@@ -72,14 +72,16 @@ impl Connection {
                     self.effects.push(Effect::AwaitMemory(None));
                 }
             }
-            Admission::Small if self.node.admits_request(own) => self.admission = Admission::reserved(),
+            Admission::Small if !self.shell.lacks_memory(Demand::NewRequest, own) => {
+                self.admission = Admission::reserved(self.shell.now())
+            }
             // Transactions that hold memory would wait for each other.
             Admission::Small if self.state.queued_bytes() >= LARGE_BYTES => {
                 if self.memory.budget().refuses_without(own) {
                     self.refuse_request();
                     return true;
                 }
-                self.admission = Admission::reserved();
+                self.admission = Admission::reserved(self.shell.now());
             }
             Admission::Small => {
                 self.effects.push(Effect::AwaitMemory(Some(own)));
@@ -97,12 +99,13 @@ impl Connection {
 
     /// Whether the request has outgrown what was reserved for it while the node is short of memory.
     fn is_unforeseen(&self) -> bool {
-        self.held_bytes() > self.memory.bytes() + LARGE_BYTES && self.node.memory.must_refuse(self.memory.bytes())
+        self.held_bytes() > self.memory.bytes() + LARGE_BYTES
+            && self.shell.lacks_memory(Demand::GrownRequest, self.memory.bytes())
     }
 
     pub(super) fn end_memory_wait(&mut self, is_granted: bool) {
         if is_granted {
-            self.admission = Admission::reserved();
+            self.admission = Admission::reserved(self.shell.now());
         } else {
             self.refuse_request();
         }
@@ -113,7 +116,7 @@ impl Connection {
         self.admission = Admission::Small;
         if self.decoder.abandon(&mut self.input) {
             let reply = Reply::from(Fault::Overloaded);
-            self.state.refuse_request(&self.node.gateway, &reply);
+            self.state.refuse_request(self.shell.gateway(), &reply);
             self.reply(reply, Vec::new(), ReplyOptions::plain(self.version()));
         }
     }
@@ -127,7 +130,7 @@ impl Connection {
         let reserved = if self.admission.is_reserved() { self.decoder.bytes_wanted(&self.input) } else { 0 };
         let copies = if matches!(self.admission, Admission::Admitted(_)) { WRITE_COPIES } else { 1 };
         let requests = (self.input.len() + reserved) * copies
-            + self.outbox.in_flight_bytes * WRITE_COPIES
+            + self.in_flight.bytes * WRITE_COPIES
             + self.state.queued_bytes() * WRITE_COPIES;
         requests + self.output.reply_bytes() + self.pipeline.ready_bytes()
     }
@@ -151,21 +154,14 @@ impl Connection {
         }
     }
 
-    /// Opens a backlog that includes the pushes in the mailbox.
-    pub fn open_backlog(&self, remote: SocketAddr) -> Arc<Backlog> {
-        let backlog = self.node.memory.backlogs.open("redis", remote);
-        backlog.add_queue(&self.mailbox);
-        backlog
-    }
-
     /// Whether a large reply has to give way to `BUSY`. Only that of a read can.
-    pub(super) fn cannot_hold(&self, delivery: &Delivery) -> bool {
+    pub(super) fn cannot_hold(&self, delivery: &Delivery<S::Hop>) -> bool {
         let (Some(memory), Ok(reply)) = (&delivery.memory, &delivery.answer) else { return false };
         let (unread, own) = (self.unread_bytes(), self.memory.bytes() + memory.bytes());
         let has_backlog = unread >= LARGE_BYTES;
-        let exceeds_limit = has_backlog && unread + reply.size_bytes() > self.node.gateway.settings.output_limit();
+        let exceeds_limit = has_backlog && unread + reply.size_bytes() > self.shell.gateway().settings.output_limit();
         let lacks_memory =
-            || self.node.memory.must_refuse_reply(own) || (has_backlog && memory.budget().is_exhausted());
+            || self.shell.lacks_memory(Demand::Reply, own) || (has_backlog && memory.budget().is_exhausted());
         self.pipeline.is_read(delivery.slot) && (exceeds_limit || (!delivery.is_admitted && lacks_memory()))
     }
 }

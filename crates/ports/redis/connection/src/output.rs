@@ -46,25 +46,30 @@ struct Payload {
 }
 
 impl Output {
+    #[inline]
     pub(super) fn is_empty(&self) -> bool {
         self.buffer.is_empty()
     }
 
+    #[inline]
     pub(super) fn unwritten(&self) -> usize {
         self.buffer.len() - self.written
     }
 
     /// Unwritten bytes that the limit on unread replies ignores, since it would make the longest strings unreadable.
+    #[inline]
     pub(super) fn exempt_bytes(&self) -> usize {
         self.oversized_end.saturating_sub(self.position) as usize
     }
 
     /// The part of the buffer's memory that counts as pushes.
+    #[inline]
     pub(super) fn push_bytes(&self) -> usize {
         if self.has_had_pushes { self.buffer.len().min(2 * PUSH_OUTPUT_BYTES + self.written) } else { 0 }
     }
 
     /// The rest of the buffer's memory.
+    #[inline]
     pub(super) fn reply_bytes(&self) -> usize {
         self.buffer.len() - self.push_bytes()
     }
@@ -73,6 +78,7 @@ impl Output {
         self.has_had_pushes
     }
 
+    #[inline]
     pub(super) fn has_capacity_for_push(&self) -> bool {
         self.payload.is_none() && self.unwritten() < PUSH_OUTPUT_BYTES
     }
@@ -159,6 +165,7 @@ impl Output {
     }
 
     /// The position behind the encoded output.
+    #[inline]
     fn end(&self) -> u64 {
         self.position + self.unwritten() as u64
     }

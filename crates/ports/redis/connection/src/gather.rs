@@ -1,6 +1,6 @@
 //! Replies that wait for other nodes' answers. The connection runs no command and writes no later reply meanwhile.
 
-use super::{Connection, Effect, ReplyOptions};
+use super::{Connection, Effect, ReplyOptions, Shell};
 use cluster::{Query, Unblock};
 use command::Reply;
 use gateway::{Context, Gather};
@@ -18,8 +18,11 @@ pub(super) type Answers = Vec<(NodeId, Reply)>;
 
 /// A query for the driver to send.
 pub struct Question {
+    /// The query.
     pub query: Query,
+    /// Whether this node answers.
     pub asks_own_node: bool,
+    /// Whether other nodes answer.
     pub asks_peers: bool,
     /// The nodes of other sites are not asked.
     pub site: Option<cluster::NamespaceId>,
@@ -30,17 +33,17 @@ pub struct Question {
 }
 
 /// The replies to one command, and the queries that they wait for.
-pub(super) struct Gathering {
+pub(super) struct Gathering<S: Shell> {
     replies: Vec<Reply>,
-    options: ReplyOptions,
+    options: ReplyOptions<S>,
     current: Gather,
     backoff: Backoff,
     later: VecDeque<Gather>,
 }
 
-impl Connection {
+impl<S: Shell> Connection<S> {
     /// Writes `replies` once all `gathers` are complete.
-    pub(super) fn gather(&mut self, replies: Vec<Reply>, mut gathers: VecDeque<Gather>, options: ReplyOptions) {
+    pub(super) fn gather(&mut self, replies: Vec<Reply>, mut gathers: VecDeque<Gather>, options: ReplyOptions<S>) {
         let Some(current) = gathers.pop_front() else { return self.write_deferred_replies(&replies, &options) };
         self.ask(&current, Duration::ZERO);
         self.gathering = Some(Box::new(Gathering { replies, options, current, backoff: BACKOFF, later: gathers }));
@@ -63,7 +66,7 @@ impl Connection {
     pub(super) fn gathered(&mut self, answers: Answers) {
         let Some(mut gathering) = self.gathering.take() else { return };
         let (now, wall) = self.refresh();
-        let cx = Context { gateway: &self.node.gateway, table: &self.table, now, wall };
+        let cx = Context { gateway: self.shell.gateway(), table: &self.table, now, wall };
         let is_abandoned = gathering.current.is_blocking() && std::mem::take(&mut self.is_abandoned);
         if self.state.complete_gather(&mut gathering.current, answers, &mut gathering.replies, cx) {
             return self.gather(gathering.replies, gathering.later, gathering.options);

@@ -2,7 +2,7 @@
 
 use super::export::PendingExport;
 use super::wait::Wait;
-use super::{BUFFER_KEEP_BYTES, Connection, Effect, OUTPUT_PAUSE_BYTES, READ_BYTES, ReplyOptions, trace};
+use super::{BUFFER_KEEP_BYTES, Connection, Effect, OUTPUT_PAUSE_BYTES, READ_BYTES, ReplyOptions, Shell};
 use bytes::BytesMut;
 use command::{Args, Fault};
 use gateway::{Action, Context, Outcome};
@@ -22,7 +22,7 @@ const INPUT_AHEAD_BYTES: usize = 64 * 1024;
 /// The most buffer space reserved at once for an incoming argument, so that a claimed length alone takes little memory.
 const RESERVE_BYTES_MAX: usize = 1024 * 1024;
 
-impl Connection {
+impl<S: Shell> Connection<S> {
     /// Whether the driver should read. A closing connection is never read again, and one at its limits is read later.
     #[inline]
     pub fn wants_input(&self) -> bool {
@@ -45,7 +45,7 @@ impl Connection {
     /// waiting to write.
     pub fn wants_read_ahead(&self) -> bool {
         let is_stalled = !self.may_encode() || self.is_backed_up();
-        is_stalled && !self.is_closing() && !self.state.is_unauthenticated(&self.node.gateway)
+        is_stalled && !self.is_closing() && !self.state.is_unauthenticated(self.shell.gateway())
     }
 
     /// Takes bytes from the client.
@@ -71,13 +71,13 @@ impl Connection {
             && self.gathering.is_none()
             && (self.pipeline.is_empty() || !self.state.is_state_change_pending())
             && self.pipeline.blocked().is_none()
-            && self.pipeline.len() < self.node.config.limits.connection_queue.min(self.state.tenant_window())
-            && self.pipeline.reads() < if self.outbox.had_large_reply { 1 } else { READS_IN_FLIGHT_MAX }
+            && self.pipeline.len() < self.options.pending_commands_max.min(self.state.tenant_window())
+            && self.pipeline.reads() < if self.in_flight.had_large_reply { 1 } else { READS_IN_FLIGHT_MAX }
             && !self.pipeline.has_long_read()
-            && (self.outbox.in_flight_bytes < LARGE_BYTES || !self.memory.budget().is_exhausted())
+            && (self.in_flight.bytes < LARGE_BYTES || !self.memory.budget().is_exhausted())
             && self.may_encode()
             && self.pipeline.ready_bytes() < OUTPUT_PAUSE_BYTES
-            && !self.pipeline.has_stale_path(&self.table, self.node.id)
+            && !self.pipeline.has_stale_path(&self.table, self.node)
     }
 
     /// Runs commands from the input. Returns whether there were any.
@@ -88,7 +88,7 @@ impl Connection {
         }
         let received = self.input.len();
         let (now, wall) = self.refresh();
-        self.decoder.limit_words(self.node.gateway.settings.bulk_limit());
+        self.decoder.limit_words(self.shell.gateway().settings.bulk_limit());
         let mut any = due.is_some();
         if let Some(args) = due {
             self.command(args, now, wall);
@@ -97,9 +97,9 @@ impl Connection {
             if !self.may_take() {
                 break;
             }
-            let is_unauthenticated = self.state.is_unauthenticated(&self.node.gateway);
+            let is_unauthenticated = self.state.is_unauthenticated(self.shell.gateway());
             if taken % PREFETCH_COMMANDS == 0 && self.input.len() >= PREFETCH_BYTES_MIN && !is_unauthenticated {
-                let cx = Context { gateway: &self.node.gateway, table: &self.table, now, wall };
+                let cx = Context { gateway: self.shell.gateway(), table: &self.table, now, wall };
                 self.state.prefetch(peek_requests(&self.input).take(PREFETCH_COMMANDS), cx);
             }
             self.decoder.distrust(is_unauthenticated);
@@ -113,7 +113,7 @@ impl Connection {
                     self.begin_closing();
                     tracing::debug!(client = self.client.id, %error, "protocol error");
                     if let Some(reply) = error.reply() {
-                        self.node.gateway.stats.reply(&reply);
+                        self.shell.gateway().stats.reply(&reply);
                         self.reply(reply, Vec::new(), ReplyOptions::plain(self.version()));
                     }
                 }
@@ -127,7 +127,7 @@ impl Connection {
         let tally = self.state.tally();
         tally.pipeline_depth = tally.pipeline_depth.max(self.pipeline.len());
         self.end_batch(wall);
-        self.submit();
+        self.shell.submit();
         any
     }
 
@@ -140,14 +140,24 @@ impl Connection {
             let options = ReplyOptions { hangs_up, ..ReplyOptions::plain(self.version()) };
             return self.reply(Fault::ShuttingDown.into(), Vec::new(), options);
         }
-        if let Some(is_drawn) = self.wants_trace() {
-            return self.traced_command(args, is_drawn, now, wall);
+        if self.shell.intercepts(&self.state) {
+            return self.intercepted_command(args, now, wall);
         }
-        let outcome = self.state.command(args, Context { gateway: &self.node.gateway, table: &self.table, now, wall });
+        let outcome =
+            self.state.command(args, Context { gateway: self.shell.gateway(), table: &self.table, now, wall });
         self.carry_out(outcome, None, now, wall);
     }
 
-    pub(super) fn carry_out(&mut self, outcome: Outcome, mark: Option<Box<trace::Mark>>, now: Mono, wall: WallMs) {
+    #[cold]
+    fn intercepted_command(&mut self, args: Args, now: Mono, wall: WallMs) {
+        // Earlier commands of the batch are timed on their own.
+        self.end_batch(wall);
+        let cx = Context { gateway: self.shell.gateway(), table: &self.table, now, wall };
+        let (outcome, mark) = self.shell.intercept(&mut self.state, args, cx);
+        self.carry_out(outcome, mark, now, wall);
+    }
+
+    pub(super) fn carry_out(&mut self, outcome: Outcome, mark: Option<Box<S::Mark>>, now: Mono, wall: WallMs) {
         let Outcome { action, call, clock, deferred, mute, close } = outcome;
         if close {
             self.begin_closing();

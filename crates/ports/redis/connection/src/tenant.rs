@@ -2,12 +2,11 @@
 //!
 //! The functions on the path of every request are not inlined, so that profiles show their cost.
 
+use super::Shell;
 use cluster::{Request, Work};
 use command::Reply;
 use gateway::{ConnectionState, Context};
-use host::trace::Hop;
-use host::{clock, cpu_time};
-use stdx::{Mono, ShardId};
+use stdx::{Mono, NodeId, ShardId};
 use tenancy::WAIT_SAMPLE_BYTES_MAX;
 
 /// Counts a request to a shard. Returns whether it is small, so that its latency shows how long it has waited for others.
@@ -19,17 +18,18 @@ pub(super) fn count_request(state: &mut ConnectionState, request: &Request, byte
     is_data && bytes <= WAIT_SAMPLE_BYTES_MAX
 }
 
-/// Reads the clock for `count_wake`.
-#[inline(never)]
-pub fn begin_wake() -> Mono {
-    clock::now()
-}
-
 /// Charges everything since the connection's driver `woke`.
 #[inline(never)]
-pub(super) fn count_wake(state: &mut ConnectionState, bytes_in: u64, bytes_out: u64, woke: Mono, now: Mono) {
+pub(super) fn count_wake(
+    shell: &impl Shell,
+    state: &mut ConnectionState,
+    bytes_in: u64,
+    bytes_out: u64,
+    woke: Mono,
+    now: Mono,
+) {
     let usage = &mut state.tally().usage;
-    usage.cpu_ns += cpu_time::spent_ns(woke, now);
+    usage.cpu_ns += shell.cpu_ns(woke, now);
     usage.bytes_in += bytes_in;
     usage.bytes_out += bytes_out;
     state.settle_tally(now);
@@ -40,7 +40,7 @@ pub(super) fn count_wake(state: &mut ConnectionState, bytes_in: u64, bytes_out: 
 pub(super) fn count_reply(
     state: &mut ConnectionState,
     reply: &Reply,
-    hop: Hop,
+    forwarded_to: Option<NodeId>,
     sampled_since: Option<Mono>,
     cx: Context<'_>,
 ) {
@@ -53,7 +53,7 @@ pub(super) fn count_reply(
     if let Some(since) = sampled_since.filter(|_| is_sample()) {
         state.sample_latency(since, cx.now);
     }
-    if let Hop::Forwarded { node, .. } = hop
+    if let Some(node) = forwarded_to
         && tenants.has_zones()
         && gateway::crosses_zones(&cx.table.map, node, cx.gateway.node)
     {

@@ -1,16 +1,13 @@
 //! The inputs of a connection, and the effects that its driver carries out.
 
-use super::Connection;
 use super::gather::{Answers, Question};
 use super::wait::Wait;
+use super::{Connection, Shell};
 use access::Identity;
 use audit::Ticket;
+use bytes::Bytes;
 use cluster::Unblock;
 use gateway::Verdict;
-use host::clock;
-use host::login::Credentials;
-use host::mailbox::Mail;
-use std::task::{Context, Poll};
 use std::time::Duration;
 use stdx::Mono;
 
@@ -19,14 +16,18 @@ const DRAIN_GRACE: Duration = Duration::from_millis(200);
 
 /// Something that has happened to a connection.
 pub enum Input {
-    /// Bytes were received or can be written. Only a step is due.
+    /// Bytes or answers were received, or bytes can be written. Only a step is due.
     Ready,
     /// The client has closed its sending half. While [`Connection::awaits_eof`], the driver may still hold input.
     Eof,
     /// The time that [`Connection::deadline`] named has come.
     Deadline(Mono),
-    /// The mailbox has something.
-    Mail(Mail),
+    /// The mailbox has pushes.
+    Pushes,
+    /// Ends the blocking command with this number, if the connection is still blocked in it.
+    Unblock(u64, Unblock),
+    /// The connection is to be closed at once.
+    Killed,
     /// The node is shutting down.
     Drain,
     /// The client's access was revoked, or it killed itself.
@@ -50,7 +51,14 @@ pub enum Input {
 /// Work for the driver. Different kinds may be in progress at once, but only one of each.
 pub enum Effect {
     /// Check a password or token, unless the client's certificate has already proved the identity.
-    Authenticate { credentials: Credentials, certified: Option<Identity> },
+    Authenticate {
+        /// The user's name.
+        user: Bytes,
+        /// The password or token.
+        secret: Bytes,
+        /// The identity that the certificate has proved.
+        certified: Option<Identity>,
+    },
     /// Wait until an audit record is committed, or the log has space for one.
     AwaitAudit(Option<Ticket>),
     /// Ask other nodes, in place of an earlier question. `None` only abandons that.
@@ -74,26 +82,24 @@ pub enum End {
     Failed,
 }
 
-impl Connection {
-    /// The next input from within the node, which goes before the driver's own. Each such change wakes the mailbox.
+impl<S: Shell> Connection<S> {
+    /// The next input from within the node, which goes behind the mailbox's and before the driver's own. Each such change
+    /// wakes the mailbox.
     #[inline]
-    pub fn poll_node(&mut self, cx: &mut Context<'_>) -> Poll<Input> {
-        if let Poll::Ready(mail) = self.mailbox.poll(cx, &mut self.deliveries) {
-            return Poll::Ready(Input::Mail(mail));
+    pub fn node_input(&self) -> Option<Input> {
+        if self.drain_until.is_none() && self.shell.is_draining() {
+            return Some(Input::Drain);
         }
-        if self.drain_until.is_none() && self.mailbox.is_draining() {
-            return Poll::Ready(Input::Drain);
+        if !self.is_closing() && self.shell.closes_after_replies() {
+            return Some(Input::CloseAfterReplies);
         }
-        if !self.is_closing() && self.mailbox.closes_after_replies() {
-            return Poll::Ready(Input::CloseAfterReplies);
-        }
-        if !self.is_closing() && self.state.needs_review(&self.node.gateway) {
-            return Poll::Ready(Input::UsersChanged);
+        if !self.is_closing() && self.state.needs_review(self.shell.gateway()) {
+            return Some(Input::UsersChanged);
         }
         if matches!(&self.wait, Wait::Pause(command) if command.is_outdated()) {
-            return Poll::Ready(Input::PauseChanged);
+            return Some(Input::PauseChanged);
         }
-        Poll::Pending
+        None
     }
 
     /// When the connection needs an [`Input::Deadline`].
@@ -113,12 +119,11 @@ impl Connection {
             // The client may have closed only its sending half, so pending replies are still written.
             Input::Eof => self.begin_closing(),
             Input::Deadline(time) => self.pass_deadline(time),
-            Input::Mail(Mail::Closed) => return Some(End::Killed),
-            Input::Mail(Mail::Answers) => self.take_answers(),
-            Input::Mail(Mail::Pushes) => self.has_pushes = true,
-            Input::Mail(Mail::Unblock(number, how)) => self.end_blocking(Some(number), how),
+            Input::Killed => return Some(End::Killed),
+            Input::Pushes => self.has_pushes = true,
+            Input::Unblock(number, how) => self.end_blocking(Some(number), how),
             Input::Drain => {
-                self.drain_until = Some(clock::now() + DRAIN_GRACE);
+                self.drain_until = Some(self.shell.now() + DRAIN_GRACE);
                 self.end_blocking(None, Unblock::Forced);
                 self.end_timed_wait();
             }

@@ -1,14 +1,12 @@
 //! The order of a connection's output: replies in command order, and push messages between them.
 
-use super::{Connection, Effect, ReplyOptions};
-use cluster::PeerMessage;
+use super::{Connection, Effect, Notice, ReplyOptions, Shell};
 use command::Reply;
 use gateway::{Context, DeferredCommand, DeferredEffects};
-use host::clock;
 use std::sync::Arc;
 
-impl Connection {
-    pub(super) fn reply(&mut self, reply: Reply, deferred: Vec<DeferredCommand>, options: ReplyOptions) {
+impl<S: Shell> Connection<S> {
+    pub(super) fn reply(&mut self, reply: Reply, deferred: Vec<DeferredCommand>, options: ReplyOptions<S>) {
         if self.pipeline.is_empty() && self.gathering.is_none() {
             self.emit(reply, deferred, options);
         } else {
@@ -17,12 +15,12 @@ impl Connection {
     }
 
     /// Appends a reply to the output, after running its deferred commands.
-    fn emit(&mut self, reply: Reply, deferred: Vec<DeferredCommand>, options: ReplyOptions) {
+    fn emit(&mut self, reply: Reply, deferred: Vec<DeferredCommand>, options: ReplyOptions<S>) {
         if options.hangs_up {
             return self.hang_up(&reply);
         }
         if options.version != self.push_version {
-            self.flush_pushes(self.mailbox.pushes());
+            self.flush_pushes(self.shell.pushes());
             self.push_version = options.version;
         }
         if !deferred.is_empty() {
@@ -35,13 +33,11 @@ impl Connection {
 
     /// Runs deferred commands and writes their replies. Pushes that were queued earlier precede the replies, and later
     /// ones follow them. If a subscription ended, all queued pushes precede the replies.
-    fn run_deferred(&mut self, reply: Reply, deferred: Vec<DeferredCommand>, options: ReplyOptions) {
-        let node = self.node.clone();
-        let table = self.table.clone();
-        let cx = Context { gateway: &node.gateway, table: &table, now: clock::now(), wall: clock::wall() };
+    fn run_deferred(&mut self, reply: Reply, deferred: Vec<DeferredCommand>, options: ReplyOptions<S>) {
+        let (now, wall) = (self.shell.now(), self.shell.wall());
         // Other tasks use the profile to decide which pushes this client may get, and in which protocol.
         self.publish_profile();
-        let before = self.mailbox.pushes();
+        let before = self.shell.pushes();
         let DeferredEffects {
             replies,
             ignores_reply_mode,
@@ -52,18 +48,22 @@ impl Connection {
             pause,
             publications,
             gathers,
-        } = self.state.run_deferred(reply, deferred, cx);
+        } = self.state.run_deferred(
+            reply,
+            deferred,
+            Context { gateway: self.shell.gateway(), table: &self.table, now, wall },
+        );
         if users_changed {
-            node.users_changed();
+            self.shell.notify(Notice::UsersChanged);
         }
         if starts_tracking {
-            node.peers.send_to_all(&PeerMessage::TrackingOn);
+            self.shell.notify(Notice::TrackingStarted);
         }
         if let Some(pause) = pause {
-            node.broadcast_pause(pause);
+            self.shell.notify(Notice::Pause(pause));
         }
-        node.publish_to_peers(publications);
-        self.flush_pushes(if unsubscribed { self.mailbox.pushes() } else { before });
+        self.shell.notify(Notice::Publish(publications));
+        self.flush_pushes(if unsubscribed { self.shell.pushes() } else { before });
         self.push_version = self.version();
         let options = ReplyOptions { mute: options.mute && !ignores_reply_mode, ..options };
         if awaits_counts && self.output.hold() {
@@ -83,13 +83,13 @@ impl Connection {
     #[cold]
     fn flush_pushes(&mut self, count: usize) {
         for _ in 0..count {
-            let Some(message) = self.mailbox.next_push() else { break };
+            let Some(message) = self.shell.next_push(false) else { break };
             self.send_push(message);
         }
     }
 
     /// Writes the replies of deferred commands, and then the pushes that have waited for them.
-    pub(super) fn write_deferred_replies(&mut self, replies: &[Reply], options: &ReplyOptions) {
+    pub(super) fn write_deferred_replies(&mut self, replies: &[Reply], options: &ReplyOptions<S>) {
         self.state.finish_deferred_audit(replies);
         if !options.mute {
             replies.iter().for_each(|reply| self.output.encode(reply, options.version));
@@ -97,12 +97,13 @@ impl Connection {
         self.has_pushes = true;
         self.encode_pushes();
         // A client that has killed itself runs no further command.
-        if !self.is_closing() && self.mailbox.closes_after_replies() {
+        if !self.is_closing() && self.shell.closes_after_replies() {
             self.close_after_replies();
         }
     }
 
-    pub(super) fn encode_ready(&mut self) {
+    /// The first part of a step: encodes the replies that are ready, and runs no command of the input.
+    pub fn encode_ready(&mut self) {
         while self.may_encode()
             && self.gathering.is_none()
             && let Some((reply, deferred, options)) = self.pipeline.pop()
@@ -126,11 +127,9 @@ impl Connection {
 
     /// Encodes push messages from the mailbox while the output has space.
     pub(super) fn encode_pushes(&mut self) {
-        while self.may_encode_push() && self.may_encode() && self.script_order.admit(|| self.mailbox.pushes()) {
+        while self.may_encode_push() && self.may_encode() && self.script_order.admit(|| self.shell.pushes()) {
             // A blocked command's answer may still be in the mailbox, and pushes must not overtake it.
-            let is_blocked = self.pipeline.blocked().is_some();
-            let next = if is_blocked { self.mailbox.next_push_behind_answers() } else { self.mailbox.next_push() };
-            match next {
+            match self.shell.next_push(self.pipeline.blocked().is_some()) {
                 Some(message) => self.send_push(message),
                 None => self.has_pushes = false,
             }
@@ -151,7 +150,7 @@ impl Connection {
             self.effects.push(Effect::LimitUnsent);
         }
         if let Some(shared_bytes) = self.output.encode_push(message, self.push_version) {
-            self.mailbox.set_sending(shared_bytes);
+            self.shell.set_sending(shared_bytes);
         }
     }
 }

@@ -1,17 +1,19 @@
 //! One Redis connection, as a state machine without sockets, timers or futures.
 //!
 //! ```text
-//!   receive(bytes), handle(Input) ─▶ step() ─▶ writable(), wrote(n)      bytes for the client
-//!                                       ├────▶ take_effects()            waits that end in an `Input`
-//!                                       └────▶ the node's queues         requests, answered through the mailbox
+//!   receive(bytes), deliver(answers), handle(Input) ─▶ step() ─▶ writable(), wrote(n)   bytes for the client
+//!                                                         ├────▶ take_effects()         waits that end in an `Input`
+//!                                                         └────▶ Shell                  tasks for shards, and notices
 //! ```
 //!
-//! A driver (`crate::task`) gives it one input, alternates `step` and writing until `has_work` is false, and calls `end_wake`.
-//! A step decodes the input, passes each command to the gateway, and hands the batch's requests to each worker with one send.
-//! The machine reads the clocks itself, because a leader lease must be checked after the input has arrived.
+//! A driver gives the connection one input, alternates `step` and writing until `has_work` is false, and calls `end_wake`. The server's
+//! driver is `port-redis`; the simulator has its own. A step decodes the input, passes each command to the gateway, and submits the batch's
+//! requests together. The connection asks its [`Shell`] for the time, because a leader lease must be checked after the input has arrived.
 //!
 //! Invariants: replies leave in command order. At most one command waits (`Wait`), and no later one runs meanwhile. No command
 //! runs while the pending commands or the unread replies are at their limits.
+//!
+//! Not here: the wire format (`protocol`), authorising and routing commands (`gateway`), and sockets, timers and traces (`port-redis`).
 
 mod events;
 mod export;
@@ -23,8 +25,8 @@ mod output;
 mod replies;
 mod requests;
 mod script_order;
+mod shell;
 mod tenant;
-mod trace;
 mod unavailable;
 mod wait;
 
@@ -32,25 +34,22 @@ pub use events::{Effect, End, Input};
 pub use export::PendingExport;
 pub use gather::Question;
 pub use memory::Unread;
-pub use tenant::begin_wake;
+pub use shell::{Delivery, Demand, Notice, Options, Shell};
 
 use bytes::BytesMut;
 use cluster::Unblock;
-use command::SessionId;
-use gateway::{Call, Client, ConnectionState, Pipeline, Port};
+use gateway::{Call, Client, ConnectionState, Pipeline};
 use gather::{Gathering, WAIT_NUMBER};
-use host::mailbox::{Delivery, Mailbox};
-use host::{Node, clock};
 use memory::Admission;
 use node::{Reservation, RouteTable};
 use output::Output;
 use protocol::resp::{Decoder, Version};
-use requests::Outbox;
+use requests::InFlight;
 use script_order::ScriptOrder;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
-use stdx::{Mono, WallMs};
+use stdx::{Mono, NodeId, WallMs};
 use wait::Wait;
 
 /// The most bytes that a driver should pass at once.
@@ -79,8 +78,7 @@ enum Phase {
 }
 
 /// How a reply is emitted and accounted for.
-#[derive(Debug)]
-struct ReplyOptions {
+struct ReplyOptions<S: Shell> {
     /// The RESP version to encode it in.
     version: Version,
     /// `CLIENT REPLY`: the reply is discarded.
@@ -94,12 +92,12 @@ struct ReplyOptions {
     /// The connection is closed in place of the reply.
     hangs_up: bool,
     /// Set on a request in flight that may be traced even if it is fast.
-    mark: Option<Box<trace::Mark>>,
+    mark: Option<Box<S::Mark>>,
 }
 
-impl ReplyOptions {
+impl<S: Shell> ReplyOptions<S> {
     /// The options of a reply that is already complete and not muted.
-    fn plain(version: Version) -> ReplyOptions {
+    fn plain(version: Version) -> ReplyOptions<S> {
         ReplyOptions {
             version,
             mute: false,
@@ -113,8 +111,10 @@ impl ReplyOptions {
 }
 
 /// A connection being served.
-pub struct Connection {
-    node: Arc<Node>,
+pub struct Connection<S: Shell> {
+    shell: S,
+    node: NodeId,
+    options: Options,
     client: Arc<Client>,
     state: ConnectionState,
     table: Arc<RouteTable>,
@@ -130,13 +130,11 @@ pub struct Connection {
     input: BytesMut,
     admission: Admission,
     wait: Wait,
-    outbox: Outbox,
+    in_flight: InFlight,
 
-    mailbox: Arc<Mailbox>,
-    deliveries: Vec<Delivery>,
-    pipeline: Pipeline<ReplyOptions>,
+    pipeline: Pipeline<ReplyOptions<S>>,
     /// A reply that waits for other nodes. It can begin while a later command is in `wait`.
-    gathering: Option<Box<Gathering>>,
+    gathering: Option<Box<Gathering<S>>>,
     /// Whether the mailbox may hold push messages.
     has_pushes: bool,
     /// The RESP version of pushes. It changes with the reply that tells the client so.
@@ -146,7 +144,6 @@ pub struct Connection {
     export: Option<Box<PendingExport>>,
 
     memory: Reservation,
-    tracing: trace::Tracing,
     activity: Activity,
 }
 
@@ -168,14 +165,20 @@ pub struct Step {
     was_output_full: bool,
 }
 
-impl Connection {
-    /// A connection that has read nothing yet.
+impl<S: Shell> Connection<S> {
+    /// A connection that has read nothing yet. Its requests and replies are charged to `memory`.
     #[must_use]
-    pub fn new(node: Arc<Node>, client: Arc<Client>, mailbox: Arc<Mailbox>, port: Port) -> Connection {
+    pub fn new(
+        shell: S,
+        client: Arc<Client>,
+        state: ConnectionState,
+        memory: Reservation,
+        options: Options,
+    ) -> Connection<S> {
         Connection {
-            state: ConnectionState::new(SessionId { node: node.id, client: client.id }, port),
-            table_version: node.shared.version(),
-            table: node.shared.table(),
+            node: shell.gateway().node,
+            table_version: shell.shared().version(),
+            table: shell.shared().table(),
             phase: Phase::Open,
             is_abandoned: false,
             drain_until: None,
@@ -184,8 +187,7 @@ impl Connection {
             input: BytesMut::new(),
             admission: Admission::Small,
             wait: Wait::None,
-            outbox: Outbox::new(node.workers.len()),
-            deliveries: Vec::new(),
+            in_flight: InFlight::default(),
             pipeline: Pipeline::default(),
             gathering: None,
             has_pushes: false,
@@ -193,12 +195,12 @@ impl Connection {
             script_order: ScriptOrder::default(),
             output: Output::default(),
             export: None,
-            memory: node.memory.budget.reserve(0),
-            tracing: trace::Tracing::new(&node),
             activity: Activity::default(),
-            node,
+            shell,
             client,
-            mailbox,
+            state,
+            memory,
+            options,
         }
     }
 
@@ -233,14 +235,14 @@ impl Connection {
     pub fn wrote(&mut self, bytes: usize) {
         self.activity.sent += bytes as u64;
         if self.output.advance(bytes) {
-            self.mailbox.set_sending(0);
+            self.shell.set_sending(0);
         }
     }
 
     /// Whether the connection has been served for long enough since it `woke` that others should run.
     #[inline]
     pub fn has_used_time_slice(&self, woke: Mono) -> bool {
-        self.activity.received >= YIELD_BYTES && clock::now().since(woke) >= TIME_SLICE
+        self.activity.received >= YIELD_BYTES && self.shell.now().since(woke) >= TIME_SLICE
     }
 
     /// Accounts for all that happened since the driver `woke`, and says whether the connection has ended. The driver
@@ -249,7 +251,7 @@ impl Connection {
     pub fn end_wake(&mut self, woke: Mono, ahead_bytes: usize) -> Option<End> {
         self.account();
         self.publish(woke, ahead_bytes);
-        let (client, settings) = (self.client.id, &self.node.gateway.settings);
+        let (client, settings) = (self.client.id, &self.shell.gateway().settings);
         let unread = self.unread_bytes().saturating_sub(self.output.exempt_bytes());
         if unread > settings.output_limit() {
             tracing::info!(client, unread, "closed: the client's unread replies exceed its output buffer limit");
@@ -266,8 +268,8 @@ impl Connection {
     /// Releases all that the connection holds on this node and on others. The client stays listed until `unregister`.
     pub fn close(&mut self, end: End) {
         tracing::debug!(client = self.client.id, orderly = end == End::Orderly, "connection closed");
-        self.state.flush_stats(&self.node.gateway);
-        self.state.close_pushes(&self.node.gateway);
+        self.state.flush_stats(self.shell.gateway());
+        self.state.close_pushes(self.shell.gateway());
         self.unwatch_all();
         self.abandon_reads();
         self.end_blocking(None, Unblock::Gone);
@@ -275,12 +277,22 @@ impl Connection {
 
     /// Removes the client from the registry.
     pub fn unregister(&self) {
-        self.node.gateway.clients.disconnect(self.client.id);
+        self.shell.gateway().clients.disconnect(self.client.id);
     }
 
-    /// The node that serves the connection.
-    pub fn node(&self) -> &Arc<Node> {
-        &self.node
+    /// The connection's side of its node.
+    pub fn shell(&self) -> &S {
+        &self.shell
+    }
+
+    /// The same, for a driver that collects what was sent.
+    pub fn shell_mut(&mut self) -> &mut S {
+        &mut self.shell
+    }
+
+    /// Gives up a connection that has ended in order, in place of `close`, so that another can continue with its state.
+    pub fn into_parts(self) -> (S, ConnectionState) {
+        (self.shell, self.state)
     }
 
     /// The client's ID.
@@ -312,21 +324,21 @@ impl Connection {
     /// Refreshes the route table and reads the clocks. This happens after the input arrived, so a leader lease that is
     /// valid at this time covers every read in it.
     fn refresh(&mut self) -> (Mono, WallMs) {
-        if self.table_version != self.node.shared.version() {
-            self.table_version = self.node.shared.version();
-            let table = self.node.shared.table();
+        if self.table_version != self.shell.shared().version() {
+            self.table_version = self.shell.shared().version();
+            let table = self.shell.shared().table();
             self.pipeline.table_changed(&self.table, &table);
             self.table = table;
         }
-        (clock::now(), clock::wall())
+        (self.shell.now(), self.shell.wall())
     }
 
     /// Times the commands that were answered since the clock was last read.
     fn end_batch(&mut self, wall: WallMs) {
         if self.state.has_untimed_calls() {
-            let now = clock::now();
-            self.trace_batch(now);
-            self.state.end_batch(now, wall, &self.node.gateway);
+            let now = self.shell.now();
+            self.shell.trace_batch(&self.state, now);
+            self.state.end_batch(now, wall, self.shell.gateway());
         }
     }
 
@@ -339,11 +351,11 @@ impl Connection {
         if let Some(name) = self.state.local_stats.last() {
             self.activity.last_command = name;
         }
-        self.state.flush_stats(&self.node.gateway);
+        self.state.flush_stats(self.shell.gateway());
         let (received, sent) = (std::mem::take(&mut self.activity.received), std::mem::take(&mut self.activity.sent));
-        let now = clock::now();
-        tenant::count_wake(&mut self.state, received, sent, woke, now);
-        let stats = &self.node.gateway.stats;
+        let now = self.shell.now();
+        tenant::count_wake(&self.shell, &mut self.state, received, sent, woke, now);
+        let stats = &self.shell.gateway().stats;
         if received > 0 {
             stats.bytes_in.fetch_add(received, Relaxed);
         }

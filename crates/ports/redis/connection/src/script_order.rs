@@ -20,12 +20,14 @@ impl ScriptOrder {
     }
 
     /// The first pending reply was emitted.
+    #[inline]
     pub(super) fn reply_emitted(&mut self) {
         self.replies_to_script = self.replies_to_script.saturating_sub(1);
         self.replies_to_release = self.replies_to_release.saturating_sub(1);
     }
 
     /// Whether pushes wait for a reply.
+    #[inline]
     pub(super) fn is_holding(&self) -> bool {
         self.replies_to_release > 0
     }
