@@ -2,7 +2,7 @@
 
 use super::export::PendingExport;
 use super::wait::Wait;
-use super::{BUFFER_KEEP_BYTES, Connection, Effect, OUTPUT_PAUSE_BYTES, READ_BYTES, ReplyOptions, Shell};
+use super::{BUFFER_KEEP_BYTES, Connection, Effect, Notice, OUTPUT_PAUSE_BYTES, READ_BYTES, ReplyOptions, Shell};
 use bytes::BytesMut;
 use command::{Args, Fault};
 use gateway::{Action, Context, Outcome};
@@ -111,7 +111,7 @@ impl<S: Shell> Connection<S> {
                 }
                 Err(error) => {
                     self.begin_closing();
-                    tracing::debug!(client = self.client.id, %error, "protocol error");
+                    self.shell.notify(Notice::ProtocolError(self.client.id, &error));
                     if let Some(reply) = error.reply() {
                         self.shell.gateway().stats.reply(&reply);
                         self.reply(reply, Vec::new(), ReplyOptions::plain(self.version()));

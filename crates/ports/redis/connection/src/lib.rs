@@ -13,7 +13,7 @@
 //! Invariants: replies leave in command order. At most one command waits (`Wait`), and no later one runs meanwhile. No command
 //! runs while the pending commands or the unread replies are at their limits.
 //!
-//! Not here: the wire format (`protocol`), authorising and routing commands (`gateway`), and sockets, timers and traces (`port-redis`).
+//! Not here: the wire format (`protocol`), authorising and routing commands (`gateway`), and sockets, timers, logs and traces (`port-redis`).
 
 mod events;
 mod export;
@@ -254,11 +254,11 @@ impl<S: Shell> Connection<S> {
         let (client, settings) = (self.client.id, &self.shell.gateway().settings);
         let unread = self.unread_bytes().saturating_sub(self.output.exempt_bytes());
         if unread > settings.output_limit() {
-            tracing::info!(client, unread, "closed: the client's unread replies exceed its output buffer limit");
+            self.shell.notify(Notice::OutputLimitExceeded(client, unread));
             return Some(End::Killed);
         }
         if self.decoder.bytes_held(&self.input) + ahead_bytes > settings.input_limit() {
-            tracing::info!(client, "closed: unprocessed input exceeds client-query-buffer-limit");
+            self.shell.notify(Notice::InputLimitExceeded(client));
             return Some(End::Killed);
         }
         let is_answered = self.phase == Phase::HungUp || (self.pipeline.is_empty() && self.gathering.is_none());
@@ -266,8 +266,7 @@ impl<S: Shell> Connection<S> {
     }
 
     /// Releases all that the connection holds on this node and on others. The client stays listed until `unregister`.
-    pub fn close(&mut self, end: End) {
-        tracing::debug!(client = self.client.id, orderly = end == End::Orderly, "connection closed");
+    pub fn close(&mut self) {
         self.state.flush_stats(self.shell.gateway());
         self.state.close_pushes(self.shell.gateway());
         self.unwatch_all();

@@ -4,6 +4,7 @@ use cluster::{Pause, Publication, Unblock};
 use command::{Args, Reply, SessionId};
 use gateway::{Answer, Blocked, Call, ConnectionState, Context, Gateway, Outcome, RequestPath};
 use node::{Reservation, Shared, SnapshotRead, Task};
+use protocol::resp::ProtocolError;
 use std::sync::Arc;
 use stdx::{Mono, NodeId, ShardId, WallMs};
 
@@ -127,6 +128,12 @@ pub enum Notice<'a> {
     Pause(Pause),
     /// Send messages to the subscribers on other nodes.
     Publish(Vec<Publication>),
+    /// Log that the client with this ID has sent something that is no request.
+    ProtocolError(u64, &'a ProtocolError),
+    /// Log that the client with this ID is closed for leaving so many bytes of replies unread.
+    OutputLimitExceeded(u64, usize),
+    /// Log that the client with this ID is closed for sending too much ahead.
+    InputLimitExceeded(u64),
     /// Count a connection that is closed in place of a reply.
     HungUp {
         /// The client's ID.

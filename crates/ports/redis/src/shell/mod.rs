@@ -139,6 +139,13 @@ impl Shell for NodeShell {
             Notice::TrackingStarted => node.peers.send_to_all(&PeerMessage::TrackingOn),
             Notice::Pause(pause) => node.broadcast_pause(pause),
             Notice::Publish(publications) => node.publish_to_peers(publications),
+            Notice::ProtocolError(client, error) => tracing::debug!(client, %error, "protocol error"),
+            Notice::OutputLimitExceeded(client, unread) => {
+                tracing::info!(client, unread, "closed: the client's unread replies exceed its output buffer limit")
+            }
+            Notice::InputLimitExceeded(client) => {
+                tracing::info!(client, "closed: unprocessed input exceeds client-query-buffer-limit")
+            }
             Notice::HungUp { client, reply, is_draining } => self.count_hang_up(client, reply, is_draining),
         }
     }

@@ -62,9 +62,10 @@ impl Task {
         if let Some(export) = self.connection.take_export(end) {
             Box::pin(self.send_export(*export)).await;
         }
+        tracing::debug!(client = self.connection.id(), orderly = end == End::Orderly, "connection closed");
         // Work that is still done for the connection is dropped.
         self.connection.shell().mailbox.close();
-        self.connection.close(end);
+        self.connection.close();
         if end == End::Orderly && self.connection.is_closing() {
             // Boxed, so that its buffer does not enlarge every connection's future.
             Box::pin(self.linger()).await;

@@ -121,7 +121,7 @@ impl RedisClient {
 
     /// The client resets the connection.
     pub fn reset(mut self: Box<Self>) -> Released {
-        self.connection.close(End::Failed);
+        self.connection.close();
         std::mem::take(&mut self.connection.shell_mut().released)
     }
 

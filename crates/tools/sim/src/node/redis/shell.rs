@@ -119,6 +119,10 @@ impl Shell for SimShell {
             Notice::Unwatch(session, shard, leader) => self.released.watches.push((session, shard, leader)),
             // Long reads run at once on every node, so none is left to cancel.
             Notice::AbandonReads(_) => {}
+            Notice::ProtocolError(_, error) => panic!("a connection refuses a well-formed request: {error}"),
+            Notice::OutputLimitExceeded(..) | Notice::InputLimitExceeded(_) => {
+                unreachable!("simulated clients stay within the limits on buffers")
+            }
             Notice::HungUp { .. } => unreachable!("simulated clients get errors as replies"),
             Notice::UsersChanged | Notice::TrackingStarted | Notice::Pause(_) | Notice::Publish(_) => {
                 unreachable!("simulated clients send no deferred command")
