@@ -47,7 +47,7 @@ pub fn warning(map: &ClusterMap) -> Option<String> {
 /// Whether this node reaches a majority of the system shard, without which no remedy is accepted.
 pub fn has_majority(node: &Node) -> bool {
     node.shared.table().map.shards.get(&ShardId::SYSTEM.0).is_some_and(|system| {
-        2 * system.replicas.iter().filter(|id| node.alive(NodeId(**id))).count() > system.replicas.len()
+        2 * system.replicas.iter().filter(|id| node.membership.alive(NodeId(**id))).count() > system.replicas.len()
     })
 }
 
