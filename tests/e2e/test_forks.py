@@ -8,10 +8,12 @@ import subprocess
 
 import pytest
 
+from .gateways import GATEWAYS, Cluster
 from .harness import proc
 from .harness.nodes import Nodes
 from .harness.resp import Connection, ReplyError, ask
 from .harness.restores import succeeds
+from .joining import make_token
 
 
 @pytest.fixture
@@ -68,9 +70,10 @@ def wait_serves(system, index):
     proc.wait_for(f"node {index + 1} to serve", serves)
 
 
-def fork(system):
+def fork(system, prepare=lambda others: None):
     """Leaves the holder of `early` stopped, and its peers running from old copies. Each side has created a namespace."""
     holder, others = create_alone(system, "early")
+    prepare(others)
     succeeds(system.nodes[holder], "cluster", "pause")
     maps = lambda: [stored(system.data_of(index), "map.json") for index in range(3)]
     proc.wait_for("all nodes to have the map", lambda: all(each.get("placement_paused") for each in maps()))
@@ -84,7 +87,7 @@ def fork(system):
     ask(system.nodes[holder].redis, "ACL", "SETUSER", "stranger", "on", ">secret")
     call(system, holder, "early", "SET", "late", 1)
     wait_witnessed(system, holder, copies)
-    system.stop()
+    system.kill_nodes(range(3))
     for index, copy in copies:
         shutil.rmtree(system.data_of(index))
         shutil.copytree(copy, system.data_of(index))
@@ -124,6 +127,25 @@ def test_a_node_changes_sides_with_nothing_but_its_shard_from_before_the_fork(sy
     clone = [*system.command, "data", "clone", "--data-dir", str(rescue), "--allow-missing"]
     subprocess.run(clone, check=True, capture_output=True, stdin=subprocess.DEVNULL)
     assert "discarded" in namespaces(rescue)
+
+
+def test_a_running_gateway_carries_no_map_into_old_copies():
+    gateway = GATEWAYS[0]
+    with Cluster(dict.fromkeys(range(3), "all"), founders=3).start() as system:
+
+        def add_gateway(others):
+            system.token = make_token(system, gateway, "--gateways")
+            system.add_gateway(gateway, f"join.address=127.0.0.1:{system.nodes[others[0]].peer}")
+
+        _, others = fork(system, add_gateway)
+
+        def serves_the_copies():
+            return "kept" in {shard["namespace"] for shard in (system.status(gateway) or {}).get("shards", [])}
+
+        proc.wait_for("the gateway to join anew", serves_the_copies)
+        assert "another history" in system.log(gateway)
+        for index in others:
+            assert not {"discarded", "discarded-too"} & namespaces(system.data_of(index))
 
 
 def test_a_fork_stays_in_the_status_while_the_other_side_is_down(system):

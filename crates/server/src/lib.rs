@@ -105,6 +105,12 @@ pub fn run(mut config: Config) -> Result<(), StartError> {
                 );
                 server.stop();
             }
+            Some(End::Outdated) if config.is_gateway() => {
+                tracing::warn!(
+                    "a node has returned with another history; draining, to join again with its cluster map"
+                );
+                server.stop();
+            }
             Some(End::Removed) => {
                 server.stop();
                 return Err(StartError::Removed);

@@ -8,8 +8,8 @@ use crate::redis::connection::ConnectionState;
 use crate::redis::namespaces::DELETED;
 use crate::routing::{Answer, RequestPath};
 use cluster::{Request, Unblock, Work};
-use command::{Reply, Retry, Scope, SessionId};
-use node::{Ended, RouteTable, Task};
+use command::{Fault, Reply, Retry, Scope, SessionId};
+use node::{Ended, RouteTable, ShardHandle, Task};
 use smallvec::SmallVec;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -57,6 +57,17 @@ struct SentRequest {
     at_replica: bool,
     /// A transaction may answer it, so its index says nothing about the other shards.
     may_span_shards: bool,
+}
+
+/// The reply for a fault. If requests time out in the queue of the local replica, it names what they wait for.
+#[cold]
+fn explain(fault: Fault, shard: Option<&Arc<ShardHandle>>) -> Reply {
+    match (&fault, shard.and_then(|shard| shard.wait_reason())) {
+        (Fault::Overloaded | Fault::Deadline, Some(reason)) => {
+            Reply::Error(format!("{fault} (the shard waits for {reason})").into())
+        }
+        _ => fault.into(),
+    }
 }
 
 /// A command whose last answer has arrived.
@@ -392,7 +403,9 @@ impl<M> Pipeline<M> {
                 let answer = denial.map_or(answer, Ok);
                 let answer = complete(*sent, answer, index, &mut self.paths, connection);
                 match std::mem::replace(finish, Finish::Plain) {
-                    Finish::Plain => answer.unwrap_or_else(Reply::from),
+                    Finish::Plain => {
+                        answer.unwrap_or_else(|fault| explain(fault, table.shards.get(&sent.ticket.shard)))
+                    }
                     finish => finish.apply(vec![answer]),
                 }
             }

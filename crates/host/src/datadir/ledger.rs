@@ -1,6 +1,8 @@
 //! `lineage.json`: the directory's [`Ledger`].
 
-use super::{DataDir, JOINED, LEDGER, SideFile, Stage, USERS_RECORD, save_map, save_map_copy, write_atomically};
+use super::maps::save_map;
+use super::users::USERS_RECORD;
+use super::{DataDir, JOINED, LEDGER, SideFile, Stage, save_map_copy, write_atomically};
 use crate::error::StartError;
 use cluster::ClusterMap;
 use cluster::directories::{Ledger, Return, Shards};
@@ -136,7 +138,7 @@ mod tests {
         data.adopt_history(&store, &theirs, &Shards::Only([2].into())).unwrap();
         assert_eq!(Vec::from_iter(store.replicas().iter().map(|replica| replica.shard())), [ShardId(2)]);
         assert_eq!(*load_map(&store, &config, &data).unwrap(), theirs);
-        assert_eq!(data.last_map(), Some(theirs));
+        assert_eq!(data.map_copy(), Some(theirs));
         assert!(load_users(&store).unwrap().is_none() && !events.exists());
         assert_eq!(copy.map(), Some(ours));
         assert!(copy.path.join(SideFile::EVENTS.name).exists());

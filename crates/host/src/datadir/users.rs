@@ -5,7 +5,7 @@ use access::Users;
 use storage::{EngineError, Store};
 
 /// The engine's record of the users.
-const USERS_RECORD: &str = "users";
+pub(super) const USERS_RECORD: &str = "users";
 
 /// The users that were in force last. `None` when this node has never known the cluster's, or lost them with its engine.
 ///

@@ -17,6 +17,7 @@
 
 use super::health::{LinkHealth, PeerEvent};
 use super::wire::Wire;
+use cluster::directories::Followed;
 use cluster::{Changes, ClientMessage, FilterMessage, ForwardedReply, PeerMessage};
 use command::{Fault, Reply};
 use consensus::MessageKind;
@@ -438,6 +439,8 @@ pub(super) fn size(message: &PeerMessage) -> usize {
 /// The outboxes of all peers. The set follows the cluster's membership.
 #[derive(Debug, Default)]
 pub struct Peers {
+    /// On a gateway: the history of the peers that it links with.
+    pub(crate) followed: Mutex<Followed>,
     outboxes: RwLock<BTreeMap<NodeId, Arc<Outbox>>>,
     limit: usize,
     memory: Arc<MemoryBudget>,

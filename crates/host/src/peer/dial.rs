@@ -6,6 +6,7 @@ use crate::link::{HELLO_TIMEOUT, LinkError, Outbox, RetryLog, WRITE_TIMEOUT, Wir
 use crate::net::{ConnectError, SharedStream, Stream, connect};
 use crate::{End, Node, clock};
 use bytes::BytesMut;
+use cluster::directories::Side;
 use cluster::{ClusterVersion, Feature, NodeRecord, PeerMessage};
 use protocol::peer::{FrameError, Hello, Link};
 use std::collections::BTreeMap;
@@ -152,10 +153,13 @@ async fn open(
     witness: Option<&Witness>,
 ) -> Result<(Stream, Hello, u8), DialError> {
     let before = witness.map(|witness| (witness, witness.ledger()));
+    let followed = node.peers.followed.lock().record_of(peer);
     let greet = |socket: TcpStream| async move {
         platform::set_tcp_user_timeout(&socket, WRITE_TIMEOUT)?;
         let mut stream = node.transport.dial(socket, address, HELLO_TIMEOUT).await?;
-        let ours = Hello { directory_status: node.replicas.directory_status(), wall: clock::wall(), ..hello.clone() };
+        // A gateway asks for the peer's ledger too.
+        let (directory_status, keeps_ledger) = (node.replicas.directory_status(), true);
+        let ours = Hello { directory_status, wall: clock::wall(), keeps_ledger, ..hello.clone() };
         let (theirs, version) = handshake(&mut stream, &mut BytesMut::new(), &ours, Some(peer)).await?;
         Ok((stream, theirs, version))
     };
@@ -173,6 +177,15 @@ async fn open(
     if !theirs.member && theirs.map_version > 0 {
         node.not_a_member(theirs.map_version);
         return Err(LinkError::NotReady.into());
+    }
+    if let Some(answer) = theirs.testimony.as_deref().filter(|_| witness.is_none()) {
+        let side = node.peers.followed.lock().meet(followed.as_ref(), &answer.ledger);
+        if side == Side::Abandoned {
+            node.lifecycle.end(End::Outdated);
+        }
+        if side != Side::Same {
+            return Err(LinkError::Forked.into());
+        }
     }
     Ok((stream, theirs, version))
 }

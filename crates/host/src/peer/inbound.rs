@@ -9,7 +9,7 @@ use crate::link::{LinkError, read_hello, warn_on_clock_skew};
 use crate::net::{Listener, Stream};
 use crate::{Node, clock};
 use bytes::BytesMut;
-use cluster::directories::Testimony;
+use cluster::directories::{DirectoryRecord, Testimony};
 use cluster::{Incarnation, PeerMessage};
 use parking_lot::Mutex;
 use protocol::peer::{FrameError, Hello, bytes_wanted, decode, decode_fragment, encode_into, starts_with_fragment};
@@ -179,6 +179,10 @@ async fn receive(
                     source.take().into_iter().for_each(|source| node.return_path_up(from, source));
                     if let Some(observer) = &mut observer {
                         observer.observe(node, &message);
+                    } else if let PeerMessage::Directory { json } = &message
+                        && let Some(record) = DirectoryRecord::from_json(json)
+                    {
+                        node.peers.followed.lock().witness(from, record);
                     }
                     router.take(message);
                 }

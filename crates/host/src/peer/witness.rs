@@ -1,6 +1,6 @@
 //! A running node's [`Ledger`]: it notes the votes that arrive, saves and announces this node's record, and judges each link.
 //!
-//! The rules are in `cluster::directories`. A gateway has no data directory, and so no witness.
+//! The rules are in `cluster::directories`. A gateway has no data directory, and so no witness: it has `Peers::followed` instead.
 
 use crate::datadir::save_ledger;
 use crate::link::{LinkError, RetryLog};

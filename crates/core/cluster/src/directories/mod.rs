@@ -18,6 +18,7 @@
 //!
 //! Not here: two live processes of one node, and peers that keep no ledger (`identity`).
 
+mod followed;
 mod record;
 mod refusal;
 mod shards;
@@ -25,6 +26,7 @@ mod shards;
 mod tests;
 mod verdict;
 
+pub use followed::{Followed, Side};
 pub use record::{DirectoryRecord, Shards};
 pub use refusal::Outdated;
 pub use verdict::{Meeting, PeerMaps, Return, Testimony, Verdict};

@@ -156,8 +156,8 @@ impl fmt::Display for Outdated {
                 )?;
                 write!(
                     f,
-                    "    first read `Forked history` in the manual if the cluster has gateways, a node has the only replica of a \
-                     shard, or the side that you keep has no majority"
+                    "    first read `Forked history` in the manual if a node has the only replica of a shard, or \
+                     the side that you keep has no majority"
                 )
             }
         }

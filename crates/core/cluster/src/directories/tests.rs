@@ -328,3 +328,35 @@ fn the_stored_form_is_stable() {
     assert_eq!(String::from_utf8(ledger.to_json()).unwrap(), json);
     assert_eq!(Ledger::from_json(json.as_bytes()), Ok(ledger));
 }
+
+fn follow(gateway: &mut Followed, peer: &Ledger) -> Side {
+    let before = gateway.record_of(NodeId(peer.node));
+    gateway.meet(before.as_ref(), peer)
+}
+
+#[test]
+fn a_gateway_follows_restarts_and_replacements_but_starts_anew_when_a_peer_is_an_old_copy() {
+    let ([mut n1, mut n2, n3], mut gateway) = (cluster(), Followed::default());
+    let mut copy = n2.clone();
+    assert_eq!([&n1, &n2, &n3].map(|peer| follow(&mut gateway, peer)), [Side::Same; 3]);
+    start(&mut n1, 7);
+    assert_eq!(follow(&mut gateway, &n1), Side::Same);
+    assert_eq!(follow(&mut gateway, &Ledger::new(NodeId(3), 99, 5, Shards::NONE)), Side::Same);
+
+    commit(&mut n1, &mut n2);
+    gateway.witness(NodeId(2), n2.own.clone());
+    start(&mut copy, 8);
+    gateway.witness(NodeId(2), copy.own.clone());
+    assert_eq!([&copy, &n1].map(|peer| follow(&mut gateway, peer)), [Side::Abandoned; 2]);
+}
+
+#[test]
+fn a_gateway_stays_on_one_side_of_a_fork_until_that_is_given_up() {
+    let ([mut n1, mut n2, mut n3], mut gateway) = (cluster(), Followed::default());
+    let mut copy = n2.clone();
+    commit(&mut n1, &mut n2);
+    start(&mut copy, 8);
+    commit(&mut copy, &mut n3);
+    assert_eq!([&copy, &n1, &n3].map(|peer| follow(&mut gateway, peer)), [Side::Same, Side::Other, Side::Same]);
+    assert_eq!(follow(&mut gateway, &Ledger::new(NodeId(3), 99, 5, Shards::NONE)), Side::Abandoned);
+}

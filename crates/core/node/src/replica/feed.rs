@@ -365,6 +365,7 @@ mod tests {
             bench.run(|proposer, cx| {
                 let env = cx.env();
                 proposer.build(cx, |builder, on| builder.adopt_sites(on, env, &membership)).unwrap();
+                while proposer.build(cx, |builder, on| builder.sweep_cells(on, env, PAGE_CELLS)).unwrap() {}
             });
             bench.commit();
         }
