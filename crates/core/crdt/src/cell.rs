@@ -88,6 +88,13 @@ impl Cell {
         self.deadlines.merge(&other.deadlines, |dot, time| time != TIME_OF_DELETION && was_had(dot));
     }
 
+    /// The converse of the rule in [`Cell::merge`]: removes the writes that `other` lacks although its site has had them.
+    pub fn remove_stale(&mut self, other: &Cell, other_has_had: impl Fn(Dot) -> bool) {
+        self.values.remove_stale(&other.values, |dot, _| other_has_had(dot));
+        self.counter.remove_stale(&other.counter, &other_has_had);
+        self.deadlines.remove_stale(&other.deadlines, |dot, time| time != TIME_OF_DELETION && other_has_had(dot));
+    }
+
     /// Makes the writes of a site's branch `from` part of the branch that it continues.
     pub fn join(&mut self, site: SiteId, from: BranchId, into: BranchId) {
         let (from, into) = (Writer { site, branch: from }, Writer { site, branch: into });

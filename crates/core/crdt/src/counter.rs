@@ -96,6 +96,17 @@ impl Counter {
         }
     }
 
+    /// Removes the runs whose last increment `other` lacks, if `is_stale` says so.
+    pub fn remove_stale(&mut self, other: &Counter, is_stale: impl Fn(Dot) -> bool) {
+        for own in self.0.iter_mut().filter(|own| own.is_live()) {
+            let is_known =
+                other.0.iter().any(|theirs| theirs.writer == own.writer && theirs.written.0 >= own.written.0);
+            if !is_known && is_stale(own.writer.dot(own.written.0)) {
+                own.removed = own.written;
+            }
+        }
+    }
+
     pub fn join(&mut self, from: Writer, into: Writer) {
         if let Some(at) = self.0.iter().position(|run| run.writer == from) {
             let joined = Run { writer: into, ..self.0.remove(at) };

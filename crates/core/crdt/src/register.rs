@@ -81,6 +81,16 @@ impl<T: Clone + Default + Ord> Register<T> {
         }
     }
 
+    /// Removes the writes that `other` lacks, if `is_stale` says so of their dot and time.
+    pub fn remove_stale(&mut self, other: &Register<T>, is_stale: impl Fn(Dot, u64) -> bool) {
+        for own in self.0.iter_mut().filter(|own| !own.is_removed) {
+            let is_known = other.0.iter().any(|theirs| theirs.writer == own.writer && theirs.number >= own.number);
+            if !is_known && is_stale(own.writer.dot(own.number), own.time) {
+                own.remove();
+            }
+        }
+    }
+
     pub fn join(&mut self, from: Writer, into: Writer) {
         if let Some(at) = self.0.iter().position(|entry| entry.writer == from) {
             let joined = Entry { writer: into, ..self.0.remove(at) };

@@ -10,6 +10,7 @@
 //!
 //! Invariants:
 //! - A branch is joined only to one that no site has seen beyond the point where it was left.
+//! - No write is made on a branch that is joined.
 //! - A page carries every join that its cells reflect, and every cell is read with the joins applied.
 
 use super::progress::{Progress, Slots, decode};
@@ -170,7 +171,10 @@ fn store(ctx: &mut Ctx<'_>, join: Join) -> Outcome<bool> {
     let number = txn.site().next_dot().number;
     txn.put(joins_key(join.site, join.from), Joins { joins }.encode_to_vec().into());
     txn.put(logged_join_key(number), join.encode_to_vec().into());
-    txn.change_progress(|progress| progress.horizon.join(join));
+    txn.change_progress(|progress| {
+        progress.horizon.join(join);
+        progress.horizon_elsewhere.join(join);
+    });
     Ok(true)
 }
 
@@ -189,12 +193,6 @@ pub(super) fn joins_between(ctx: &Ctx<'_>, after: u64, last: u64, slots: Slots) 
         joins.extend(join.slots.overlap(slots).map(|_| join));
     }
     Ok(joins)
-}
-
-/// A write's identity in a cell of this slot, once the known joins are applied.
-pub(super) fn joined_dot(ctx: &Ctx<'_>, dot: Dot, slot: u16) -> Outcome<Dot> {
-    let join = joins_of(ctx, dot.site, dot.branch)?.into_iter().find(|join| join.slots.contains(slot));
-    Ok(Dot { branch: join.map_or(dot.branch, |join| join.into), ..dot })
 }
 
 /// Applies the known joins to a cell of this slot.

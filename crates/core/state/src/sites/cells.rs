@@ -95,6 +95,11 @@ impl KeyCells {
         self.summary.live[collection]
     }
 
+    /// A bit for each collection with members that are not removed.
+    pub fn live_collections(&self) -> u32 {
+        (0..COLLECTIONS.len()).map(|at| u32::from(self.live(at) > 0) << at).sum()
+    }
+
     /// The collection that clients see.
     pub fn visible_collection(&self) -> Option<usize> {
         self.summary.live.iter().position(|live| *live > 0).filter(|_| !self.head.has_value())
@@ -211,6 +216,35 @@ impl KeyCells {
             txn.put(chore, next);
         }
         Ok(live)
+    }
+
+    /// Removes a collection of up to [`VISITED_AT_ONCE`] cells if all its writes are stale. Returns the members that it had.
+    pub fn remove_if_stale(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        collection: usize,
+        is_stale: impl Fn(Dot) -> bool,
+    ) -> Outcome<Vec<Member>> {
+        let prefix = self.place.member_key(collection, &[]);
+        let (scanned, mut removed) = (records::scan(ctx, &prefix, &successor(&prefix), VISITED_AT_ONCE)?, Vec::new());
+        for (key, _) in scanned.records {
+            let name = key.slice(prefix.len()..);
+            let mut cell = self.member(ctx, collection, &name)?;
+            if cell.has_value() {
+                cell.remove_stale(&Cell::default(), &is_stale);
+                removed.push(Member { collection, name, cell });
+            }
+        }
+        if scanned.next.is_some() || removed.iter().any(|member| member.cell.has_value()) {
+            return Ok(Vec::new());
+        }
+        for member in &removed {
+            self.change_member(ctx, collection, &member.name, |cell| {
+                cell.remove();
+                None
+            })?;
+        }
+        Ok(removed)
     }
 
     /// Notes that a member's tombstone was deleted.

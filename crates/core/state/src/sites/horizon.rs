@@ -94,4 +94,10 @@ impl Horizon {
     pub fn inherit(&mut self, other: &Horizon) {
         other.marks.iter().for_each(|mark| self.insert(*mark));
     }
+
+    /// The marks that `other` does not imply.
+    pub fn beyond(mut self, other: &Horizon) -> Horizon {
+        self.marks.retain(|mark| !other.marks.iter().any(|known| known.implies(mark)));
+        self
+    }
 }

@@ -3,7 +3,7 @@
 use super::cells::{KEPT_BYTES, KeyCells};
 use super::progress::Flush;
 use super::records::{COLLECTIONS, Place, TAGS};
-use super::{branches, settings, visible};
+use super::{settings, visible};
 use crate::ctx::Ctx;
 use crate::dispatch::{self, Row};
 use crate::records::privacy::Tag;
@@ -197,15 +197,12 @@ fn record_edit(ctx: &mut Ctx<'_>, edit: Edit, is_guarded: bool) -> Outcome<()> {
             }
         }
         (Some(collection), _) => {
-            let joined = branches::joined_dot(ctx, dot, cells.place.slot())?;
             for (member, value) in edit.members {
                 if is_guarded {
                     value.iter().try_for_each(|value| check_size(&member, value)).or_else(fail)?;
                     ctx.check_entry_size(0)?;
                 }
                 cells.change_member(ctx, collection, &member, |cell| {
-                    // A command may write a member twice. The second write must replace the first, not mark its own number as removed.
-                    let dot = if cell.dots().any(|known| known == joined) { joined } else { dot };
                     match (value, increment) {
                         (None, _) => cell.remove(),
                         (_, Some(amount)) => cell.add(dot, amount, is_ancestor),

@@ -9,7 +9,7 @@ use super::{branches, settings, visible};
 use crate::ctx::Ctx;
 use crate::reply::Outcome;
 use bytes::Bytes;
-use crdt::Cell;
+use crdt::{Cell, Dot};
 use std::sync::Arc;
 use stdx::codec::Reader;
 
@@ -18,6 +18,7 @@ struct Incoming {
     place: Place,
     head: Cell,
     members: Vec<Member>,
+    live_collections: u32,
 }
 
 impl Incoming {
@@ -28,7 +29,13 @@ impl Incoming {
             Some(Member { collection, name: member.name.clone(), cell: cell(&member.cell)? })
         });
         let place = Place::new(change.db, change.slot.try_into().ok()?, &change.key);
-        Some(Incoming { place, head: cell(&change.head)?, members: members.collect::<Option<_>>()? })
+        let (head, members) = (cell(&change.head)?, members.collect::<Option<_>>()?);
+        Some(Incoming { place, head, members, live_collections: change.live_collections })
+    }
+
+    /// Whether the key exists at the source without a deadline.
+    fn is_persistent(&self) -> bool {
+        (self.head.has_value() || self.live_collections != 0) && self.head.deadline().is_none()
     }
 
     /// Applies the known joins, and looks for writes that this site has lost.
@@ -51,11 +58,24 @@ pub(super) fn merge_page(ctx: &mut Ctx<'_>, page: &Page) -> Outcome<bool> {
     let Some(keys) = page.keys.iter().map(Incoming::decode).collect::<Option<Vec<_>>>() else { return Ok(false) };
     page.settings.iter().try_for_each(|setting| settings::merge(ctx, setting))?;
     page.joins.iter().try_for_each(|join| branches::receive_join(ctx, *join))?;
-    let (progress, theirs) = (ctx.txn()?.site().progress.clone(), page.horizon.joined(ctx)?);
+    let theirs = page.horizon.joined(ctx)?;
     theirs.dots().try_for_each(|dot| branches::observe(ctx, dot))?;
+    note_horizons(ctx, page, &theirs)?;
+    let progress = ctx.txn()?.site().progress.clone();
     keys.into_iter().try_for_each(|incoming| merge_key(ctx, &progress, page, &theirs, incoming))?;
     advance_link(ctx, at, page, &theirs)?;
     Ok(true)
+}
+
+/// Remembers what other sites have collected. The entry that moves the link logs that.
+fn note_horizons(ctx: &mut Ctx<'_>, page: &Page, theirs: &Horizon) -> Outcome<()> {
+    let mut known = page.horizon_elsewhere.joined(ctx)?;
+    let progress = &mut ctx.txn()?.site().progress;
+    known.inherit(theirs);
+    known.inherit(&progress.horizon_elsewhere);
+    let known = known.beyond(&progress.horizon);
+    Arc::make_mut(progress).horizon_elsewhere = known;
+    Ok(())
 }
 
 /// Moves the link at this position past a page whose cells are merged.
@@ -102,7 +122,10 @@ fn merge_key(
 ) -> Outcome<()> {
     incoming.prepare(ctx)?;
     let (slot, epoch) = (incoming.place.slot(), if page.asker_epoch == 0 { 0 } else { page.to.seen.epoch });
+    let source_has_had = |dot| their_horizon.covers(dot, slot);
     let merge = |own: &mut Cell, theirs: &Cell| {
+        // A new write must not meet the stale ones that its author has seen removed.
+        own.remove_stale(theirs, source_has_had);
         // A tombstone that was collected here is not stored again, or three sites would pass it around for ever.
         let is_collected =
             *own == Cell::default() && theirs.is_tombstone() && theirs.dots().all(|dot| progress.has_seen(dot, slot));
@@ -111,21 +134,25 @@ fn merge_key(
         }
         (own == theirs).then_some(Holder::new(page.site, epoch))
     };
+    let is_persistent_at_source = incoming.is_persistent();
     let mut cells = KeyCells::read(ctx, progress, incoming.place)?;
     cells.load_string(ctx)?;
     let (head, was_visible) = (cells.head.clone(), cells.visible_collection());
+    let was_persistent = is_persistent_at_source || (cells.visible().is_some() && head.deadline().is_none());
     let was_hidden = [0, 1, 2].map(|at| cells.live(at) > 0 && Some(at) != was_visible);
     let (mut holder, mut changed) = (merge(&mut cells.head, &incoming.head), Vec::new());
     for member in incoming.members {
         let merged = cells.change_member(ctx, member.collection, &member.name, |own| merge(own, &member.cell))?;
         changed.extend(merged.map(|cell| Member { cell, ..member }));
     }
+    changed.extend(remove_stale_types(ctx, &mut cells, incoming.live_collections, source_has_had)?);
     if cells.head == head && changed.is_empty() {
         return Ok(());
     }
     // A rolled-back site has written to a key whose deletion is collected, with its deadline. The write still has to expire.
-    let is_collected = |dot| progress.horizon.covers(dot, slot) || their_horizon.covers(dot, slot);
+    let is_collected = |dot| progress.horizon.covers(dot, slot) || progress.horizon_elsewhere.covers(dot, slot);
     if let Some(deadline) = head.deadline().or(incoming.head.deadline())
+        && !was_persistent
         && cells.visible().is_some()
         && cells.head.has_collected_deadlines(is_collected)
     {
@@ -145,4 +172,21 @@ fn merge_key(
     let Some((name, Some(record))) = unlimited else { return Ok(()) };
     ctx.update(&name, Some(&record), record.head, &[&record.body])?;
     super::record(ctx)
+}
+
+/// Removes the stale collections that hide another type, which the next write would delete. Returns their members.
+fn remove_stale_types(
+    ctx: &mut Ctx<'_>,
+    cells: &mut KeyCells,
+    live_at_source: u32,
+    source_has_had: impl Fn(Dot) -> bool,
+) -> Outcome<Vec<Member>> {
+    let mut removed = Vec::new();
+    for at in 0..COLLECTIONS.len() {
+        let hides_another = cells.visible_collection() == Some(at) && cells.live_collections().count_ones() > 1;
+        if hides_another && live_at_source & (1 << at) == 0 {
+            removed.extend(cells.remove_if_stale(ctx, at, &source_has_had)?);
+        }
+    }
+    Ok(removed)
 }

@@ -90,6 +90,9 @@ pub struct Page {
     /// The source's horizon.
     #[prost(message, required, tag = "12")]
     pub(super) horizon: Horizon,
+    /// The part of other sites' horizons that the source knows of, but has yet to inherit.
+    #[prost(message, required, tag = "13")]
+    pub(super) horizon_elsewhere: Horizon,
 }
 
 /// Cells of one key. The head always comes along, so that no member appears without its deadline.
@@ -110,6 +113,9 @@ pub struct KeyChange {
     /// Member cells.
     #[prost(message, repeated, tag = "5")]
     pub members: Vec<MemberChange>,
+    /// A bit for each collection that has members at the source, in this page or not.
+    #[prost(uint32, tag = "6")]
+    pub(super) live_collections: u32,
 }
 
 /// The cell of a field or member.
@@ -238,6 +244,7 @@ pub fn answer(
         is_restart,
         joins,
         horizon: progress.horizon.within(pull.slots),
+        horizon_elsewhere: progress.horizon_elsewhere.within(pull.slots),
     }))
 }
 
@@ -277,6 +284,7 @@ fn read_cells(
                     key: place.key(),
                     head,
                     members: Vec::new(),
+                    live_collections: cells.live_collections(),
                 });
                 new.insert((keys.len() - 1, Box::new(cells)))
             }

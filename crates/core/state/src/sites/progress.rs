@@ -212,6 +212,9 @@ pub(super) struct Progress {
     /// Kept only with branches.
     #[prost(message, required, tag = "8")]
     pub horizon: Horizon,
+    /// The marks of other sites' horizons that pages have carried, and that this shard has yet to inherit.
+    #[prost(message, required, tag = "9")]
+    pub horizon_elsewhere: Horizon,
 }
 
 pub(super) fn decode<M: Message + Default>(value: Option<Bytes>) -> Result<Option<M>, EngineError> {
@@ -291,7 +294,8 @@ pub(crate) struct Saved(Arc<Progress>, Numbering);
 
 impl Site {
     fn new(mut progress: Progress, logged: Numbering, rng: &mut Rng) -> Box<Site> {
-        let epoch = rng.next_u64();
+        // A command that starts again repeats its random numbers, also in a later term. No epoch or branch may get a used ID.
+        let epoch = Rng::new(rng.next_u64() ^ logged.last).next_u64();
         if progress.branches.are_enabled() {
             progress.branches.begin(epoch, logged.last);
         }

@@ -13,6 +13,7 @@
 mod conclusion;
 mod operation;
 mod oracle;
+mod repairs;
 mod rollbacks;
 mod schedule;
 mod shard;
@@ -61,6 +62,7 @@ enum Case {
     PageOfRemovedSite,
     ProposalsLost,
     ScriptedJoin,
+    ScriptedRepairs,
     ScriptedRollback,
     SiteAdded,
     SiteRemoved,
@@ -89,6 +91,8 @@ struct Model {
 
 struct Site {
     shard: Shard<Model>,
+    /// The generator that its leader began with.
+    first_rng: Rng,
     skew_ms: u64,
     was_rolled_back: bool,
 }
@@ -116,6 +120,7 @@ struct Mix {
     has_large_keys: bool,
     changes_members: bool,
     rolls_back: bool,
+    opens_with_repairs: bool,
 }
 
 struct History {
@@ -167,6 +172,7 @@ impl History {
             has_large_keys: rng.one_in(6),
             changes_members: rng.one_in(2),
             rolls_back: rng.one_in(6) || seed % 2 == 1,
+            opens_with_repairs: seed % 16 == 11,
         };
         let upgrade_step = match seed % 8 {
             _ if mix.rolls_back => 0,

@@ -12,6 +12,8 @@ pub const TALLY: Key = "tally";
 pub const KEYS: [Key; 6] = ["string", "hash", "mixed", "other", SESSION, TALLY];
 /// A site deletes and uncovers a key with more members in steps.
 pub const MEMBERS_AT_ONCE: usize = 128;
+/// One command in so many names a member twice.
+const REPEATS_ONE_IN: u64 = 4;
 
 /// The name of a key.
 pub type Key = &'static str;
@@ -58,23 +60,25 @@ pub fn database(key: Key) -> u16 {
 impl Operation {
     /// The command, with spaces between its words.
     pub fn line(&self, key: Key) -> String {
-        let each = |members: &[Member], before: &str, after: &str| {
-            Vec::from_iter(members.iter().map(|member| format!("{before} {member} {after}"))).join(" ")
-        };
+        let each = |members: &[Member]| String::from_iter(members.iter().map(|member| format!(" {member}")));
         let float = |by: f64| if by.fract() == 0.0 { "" } else { "FLOAT" };
         match self {
             Operation::Set(text, None) => format!("SET {key} {text}"),
             Operation::Set(text, Some(at)) => format!("SET {key} {text} PXAT {at}"),
             Operation::Put(Type::String, _, text) => format!("SET {key} {text} KEEPTTL"),
-            Operation::Put(Type::Hash, members, text) => format!("HSET {key}{}", each(members, "", text)),
-            Operation::Put(Type::Set, members, _) => format!("SADD {key}{}", each(members, "", "")),
-            Operation::Put(Type::SortedSet, members, score) => format!("ZADD {key} {}", each(members, score, "")),
+            Operation::Put(Type::Hash, members, text) => {
+                format!("HSET {key}{}", with_values(members, text, |member, value| format!(" {member} {value}")))
+            }
+            Operation::Put(Type::Set, members, _) => format!("SADD {key}{}", each(members)),
+            Operation::Put(Type::SortedSet, members, score) => {
+                format!("ZADD {key}{}", with_values(members, score, |member, score| format!(" {score} {member}")))
+            }
             Operation::Add(Type::String, _, by) => format!("INCRBY{} {key} {by}", float(*by)),
             Operation::Add(Type::Hash, member, by) => format!("HINCRBY{} {key} {member} {by}", float(*by)),
             Operation::Add(_, member, by) => format!("ZINCRBY {key} {by} {member}"),
-            Operation::Remove(Type::Hash, members) => format!("HDEL {key}{}", each(members, "", "")),
-            Operation::Remove(Type::Set, members) => format!("SREM {key}{}", each(members, "", "")),
-            Operation::Remove(_, members) => format!("ZREM {key}{}", each(members, "", "")),
+            Operation::Remove(Type::Hash, members) => format!("HDEL {key}{}", each(members)),
+            Operation::Remove(Type::Set, members) => format!("SREM {key}{}", each(members)),
+            Operation::Remove(_, members) => format!("ZREM {key}{}", each(members)),
             Operation::Expire(Some(at)) => format!("PEXPIREAT {key} {at}"),
             Operation::Expire(None) => format!("PERSIST {key}"),
             Operation::Delete => format!("DEL {key}"),
@@ -91,12 +95,15 @@ impl Operation {
             SESSION => pick(rng, &[Type::String, Type::Hash, Type::Hash]),
             _ => pick(rng, &[Type::String, Type::Hash, Type::Set, Type::SortedSet]),
         };
-        let members = match kind {
+        let mut members = match kind {
             Type::String => vec![0],
             _ if has_large_keys && rng.one_in(3) => (rng.below(3) as Member..MEMBERS_AT_ONCE as Member + 12).collect(),
             _ => (rng.below(3) as Member..3).take(rng.range(1, 3) as usize).collect(),
         };
         let number = rng.below(1_000);
+        if kind != Type::String && number.is_multiple_of(REPEATS_ONE_IN) {
+            members.push(members[0]);
+        }
         let text = match (kind, rng.below(6)) {
             (Type::Set, _) => String::new(),
             (Type::SortedSet, _) | (_, 0..4) => number.to_string(),
@@ -114,6 +121,12 @@ impl Operation {
             _ => Operation::Put(kind, members, text),
         }
     }
+}
+
+/// The pairs of a command that gives members a value. A member that is named again gets another value first.
+fn with_values(members: &[Member], value: &str, pair: impl Fn(Member, &str) -> String) -> String {
+    let value_at = |at: usize| if members[at + 1..].contains(&members[at]) { "-1" } else { value };
+    (0..members.len()).map(|at| pair(members[at], value_at(at))).collect()
 }
 
 /// A deadline after `now_ms`. It is rounded, so that a key sometimes gets the one that it has.

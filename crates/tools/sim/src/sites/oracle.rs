@@ -50,8 +50,9 @@ impl<T: Clone> Writes<T> {
         self.live().max_by_key(|(id, value)| (id.time, id.site, *value)).map(|(_, value)| value)
     }
 
-    fn removals_up_to(&self, command: u64) -> usize {
-        self.removed.iter().filter(|id| id.command <= command).count()
+    /// Whether a write of a command up to this one is live here, and removed in `other`.
+    fn outlives(&self, other: &Writes<T>, command: u64) -> bool {
+        self.live().any(|(id, _)| id.command <= command && other.removed.contains(id))
     }
 
     fn time_after(&self, now_ms: u64) -> u64 {
@@ -74,6 +75,13 @@ impl<T: Clone> Writes<T> {
     fn receive(&mut self, other: &Writes<T>) {
         self.all.extend(other.all.iter().map(|(id, value)| (*id, value.clone())));
         self.removed.extend(&other.removed);
+    }
+
+    /// Like `receive`, but what is live here stays so.
+    fn receive_sparing(&mut self, other: &Writes<T>) {
+        let live = Vec::from_iter(self.live().map(|(id, _)| *id));
+        self.receive(other);
+        self.removed.retain(|id| !live.contains(id));
     }
 }
 
@@ -143,6 +151,17 @@ impl KeyWrites {
         }
     }
 
+    /// Learns all that another site knows, except the removal of what is live here.
+    pub fn receive_sparing(&mut self, other: &KeyWrites) {
+        self.deadlines.receive_sparing(&other.deadlines);
+        for (element, theirs) in &other.elements {
+            if !Rc::ptr_eq(self.elements.entry(*element).or_insert_with(|| theirs.clone()), theirs) {
+                self.element(*element).values.receive_sparing(&theirs.values);
+                self.element(*element).increments.receive_sparing(&theirs.increments);
+            }
+        }
+    }
+
     /// Whether the key is absent, and a deadline outlives it.
     pub fn has_only_deadlines(&self) -> bool {
         self.deadlines.winner().is_some() && self.value().is_none()
@@ -158,16 +177,22 @@ impl KeyWrites {
         self.deadlines.live().all(|(id, _)| id.time == DELETED) && self.deadline() != deadline
     }
 
+    /// Whether a write has given the key this deadline.
+    pub fn has_had_deadline(&self, at: u64) -> bool {
+        self.deadlines.all.values().any(|deadline| *deadline == Some(at))
+    }
+
     pub fn replace_leftover_deadline(&mut self, author: Author, deadline: Option<u64>) {
         self.deadlines.replace(author, DELETED, deadline);
     }
 
-    /// How many writes of the commands up to this one are removed.
-    pub fn removals_up_to(&self, command: u64) -> usize {
-        let elements = self.elements.values();
-        let removals =
-            elements.map(|writes| writes.values.removals_up_to(command) + writes.increments.removals_up_to(command));
-        removals.sum::<usize>() + self.deadlines.removals_up_to(command)
+    /// Whether a write of a command up to this one is live here, and removed at another site.
+    pub fn outlives(&self, other: &KeyWrites, command: u64) -> bool {
+        let mut both = self.elements.iter().filter_map(|(element, own)| Some((own, other.elements.get(element)?)));
+        self.deadlines.outlives(&other.deadlines, command)
+            || both.any(|(own, theirs)| {
+                own.values.outlives(&theirs.values, command) || own.increments.outlives(&theirs.increments, command)
+            })
     }
 
     pub fn remove_deadlines(&mut self) {

@@ -13,6 +13,9 @@ impl History {
     /// Creates the first sites.
     pub(super) fn open(&mut self) -> Checked {
         let first = self.add_site(false);
+        if self.mix.opens_with_repairs {
+            return self.open_with_repairs(first);
+        }
         if self.mix.rolls_back && self.snapshots.rng.one_in(4) {
             return self.open_with_rollback(first);
         }
@@ -83,10 +86,11 @@ impl History {
 
     pub(super) fn add_site(&mut self, is_joining: bool) -> SiteId {
         let (id, skew_ms) = (self.version, self.rng.below(self.mix.skew_ms_max + 1));
-        let mut shard = Shard::start(Disk::<Model>::default(), 0, self.rng.fork());
+        let first_rng = self.rng.fork();
+        let mut shard = Shard::start(Disk::<Model>::default(), 0, first_rng.clone());
         (shard.model.is_joining, shard.model.staleness.is_late) = (is_joining, is_joining);
         shard.disk.model = shard.model.clone();
-        self.sites.insert(id, Site { shard, skew_ms, was_rolled_back: false });
+        self.sites.insert(id, Site { shard, first_rng, skew_ms, was_rolled_back: false });
         self.members.push(id);
         self.version += 1;
         self.note(id, format!("is added, with a clock that is {skew_ms} ms ahead"));
@@ -206,8 +210,14 @@ impl History {
         Ok(())
     }
 
+    /// Without rollbacks, some leaders draw the numbers of the one before, as a command does that starts again in a later term.
     pub(super) fn restart(&mut self, id: SiteId, disk: Disk<Model>) -> Checked {
-        *self.shard(id) = Shard::start(disk, self.shard(id).now_ms, self.rng.fork());
+        let (rng, repeats_numbers) = (self.rng.fork(), !self.mix.rolls_back && self.steps.is_multiple_of(2));
+        let site = self.site(id);
+        if !repeats_numbers {
+            site.first_rng = rng;
+        }
+        site.shard = Shard::start(disk, site.shard.now_ms, site.first_rng.clone());
         self.compare(id)
     }
 

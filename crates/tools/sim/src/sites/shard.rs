@@ -29,8 +29,8 @@ pub const TIME_ZERO: Env = Env {
     storage_limit: None,
 };
 const INTACT: &str = "a site's records are consistent";
-/// The bytes before the user's key in the record key of a head cell.
-const HEAD_PREFIX_BYTES: usize = 15;
+/// The bytes before the user's key in the record key of a cell.
+const CELL_PREFIX_BYTES: usize = 15;
 
 /// Applied state. `M` is what the checker knows about it.
 #[derive(Clone, Default)]
@@ -198,10 +198,20 @@ impl<M: Clone> Shard<M> {
 
     /// Whether a key's head cell holds anything. No command tells when the sweep removes the deadline of an absent key.
     pub fn has_head(&self, key: Key) -> bool {
-        let (mut found, kind) = (false, Kind::HeadCell as u8);
+        self.has_cell(Kind::HeadCell, |name| name == key.as_bytes())
+    }
+
+    /// Whether a member cell of one of a key's collections holds anything. No command shows a hidden one.
+    pub fn has_members(&self, key: Key, kind: Type) -> bool {
+        let prefix = [key.as_bytes(), &[kind as u8 - Type::Hash as u8]].concat();
+        self.has_cell(Kind::MemberCell, |name| name.starts_with(&prefix))
+    }
+
+    fn has_cell(&self, kind: Kind, is_meant: impl Fn(&[u8]) -> bool) -> bool {
+        let (mut found, kind) = (false, kind as u8);
         let scanned =
             Merged::new(&self.disk.records, &self.overlay).scan(&[kind], &[kind + 1], &mut |record, value| {
-                if record[HEAD_PREFIX_BYTES..] == *key.as_bytes() {
+                if !found && is_meant(&record[CELL_PREFIX_BYTES..]) {
                     let reader = &mut Reader::new(value.clone());
                     found = !reader.varint().and_then(|_| crdt::Cell::read(reader)).expect(INTACT).is_tombstone();
                 }

@@ -1,10 +1,10 @@
 //! Sites that start from snapshots of their disks, take writes, and meet the others again.
 //!
-//! The oracle is rolled back with the disk, and applies throughout, with one exception. A page gives the oracle removals whose
-//! tombstones are collected, and the site learns of those only in a later exchange. Until the next `heal`, such a key is
-//! *doubtful* at that site: it is neither written nor compared there.
+//! The oracle is rolled back with the disk, and applies throughout, with one exception. Two sites that have both missed tombstones
+//! may disagree on whether an old write is removed, and the oracle does not know whose horizon covers it. Until the next `heal`, such
+//! a key is *doubtful* at the asker: it is neither written nor compared there.
 
-use super::operation::Key;
+use super::operation::{KEYS, Key};
 use super::shard::Disk;
 use super::{Case, Checked, History, Model, SiteId};
 use crate::random::pick;
@@ -50,6 +50,13 @@ impl Staleness {
     }
 }
 
+impl Model {
+    /// Whether the site knows of every removal, by its tombstone or by having collected that.
+    fn is_witness(&self) -> bool {
+        !(self.staleness.is_restored || self.staleness.is_late || self.is_joining)
+    }
+}
+
 impl Snapshots {
     pub fn new(seed: u64) -> Snapshots {
         let rng = Rng::new(seed ^ STREAM);
@@ -62,10 +69,13 @@ impl Snapshots {
 }
 
 impl History {
-    /// Whether a site knows of every removal, by its tombstone or by having collected that.
     pub(super) fn is_witness(&self, id: SiteId) -> bool {
-        let Model { staleness, is_joining, .. } = &self.sites[&id].shard.disk.model;
-        !(staleness.is_restored || staleness.is_late || *is_joining)
+        self.sites[&id].shard.disk.model.is_witness()
+    }
+
+    /// Whether a site may hold writes whose tombstones the others have collected.
+    pub(super) fn may_be_stale(&self, id: SiteId) -> bool {
+        !self.snapshots.is_healed() && !self.sites[&id].shard.model.is_witness()
     }
 
     /// Sometimes takes a snapshot, returns to one, or lets all sites meet.
@@ -120,8 +130,12 @@ impl History {
     /// All sites meet, and must then equal their oracles in every key.
     pub(super) fn heal(&mut self) -> Checked {
         self.settle()?;
-        self.snapshots.unhealed = None;
+        let sources = if self.snapshots.unhealed.take().is_some() { &self.members[..] } else { &[] };
+        let oracles = Vec::from_iter(sources.iter().map(|id| self.sites[id].shard.model.oracle.clone()));
         for id in self.members.clone() {
+            for (key, theirs) in oracles.iter().flat_map(|oracle| KEYS.map(|key| (key, oracle.key(key)))) {
+                self.shard(id).model.oracle.key_mut(key).receive(&theirs, theirs.elements());
+            }
             self.shard(id).model.staleness = Staleness::default();
             self.compare(id)?;
             self.shard(id).commit(0);
@@ -139,18 +153,17 @@ impl History {
         Ok(())
     }
 
-    /// The writes of a key that a site knows to be removed, among those whose tombstones it may have missed.
-    pub(super) fn old_removals(&self, id: SiteId, key: Key) -> usize {
-        let oracle = &self.sites[&id].shard.model.oracle;
-        self.snapshots.unhealed.map_or(0, |commands| oracle.key(key).removals_up_to(commands))
-    }
-
-    /// After a page, which has brought the oracle `new_removals` of that kind.
-    pub(super) fn note_doubt(&mut self, id: SiteId, key: Key, new_removals: bool) {
-        let (is_healed, is_member) = (self.snapshots.is_healed(), self.members.contains(&id));
-        let staleness = &mut self.shard(id).model.staleness;
-        if (staleness.is_restored && new_removals) || (!is_healed && (staleness.is_late || !is_member)) {
-            staleness.doubtful.insert(key);
+    /// Before a site merges a page of the site `from`, whose state was `source`.
+    pub(super) fn note_doubt(&mut self, id: SiteId, key: Key, from: SiteId, source: &Model) {
+        let (own, theirs) = (self.sites[&id].shard.model.oracle.key(key), source.oracle.key(key));
+        let disagree = |old| own.outlives(&theirs, old) || theirs.outlives(&own, old);
+        let are_both_stale = self.may_be_stale(id) && !(source.is_witness() && self.members.contains(&from));
+        // No tombstone waits for a removed site.
+        let is_left_out = self.snapshots.has_rolled_back && !self.members.contains(&id);
+        if is_left_out
+            || (are_both_stale && (source.staleness.is_doubtful(key) || self.snapshots.unhealed.is_some_and(disagree)))
+        {
+            self.shard(id).model.staleness.doubtful.insert(key);
         }
     }
 }

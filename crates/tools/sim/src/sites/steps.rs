@@ -1,7 +1,7 @@
 //! The steps of a site. Each one changes the shard and its oracle, and then compares them.
 
 use super::operation::{KEYS, Key, MEMBERS_AT_ONCE, Operation, SESSION, TALLY, Type, Value, database};
-use super::oracle::{Author, Element};
+use super::oracle::{Author, Element, KeyWrites};
 use super::{Case, Checked, History, Model, Parcel, SiteId, require};
 use command::SlotRange;
 use state::sites::{Answer, MemberChange, Membership, Pull};
@@ -22,6 +22,9 @@ impl History {
             shard.model.is_backfilling &= !status.is_settled;
         }
         for (key, shown) in shown {
+            require(key != SESSION || shown.as_ref().is_none_or(|value| value.deadline.is_some()), || {
+                format!("site {id} has a key without the TTL that all its creators gave it")
+            })?;
             if has_rolled_back {
                 self.follow_restored_deadline(id, key, shown.as_ref());
             }
@@ -38,16 +41,14 @@ impl History {
                     difference(shown.as_ref(), expected.as_ref())
                 )
             })?;
-            require(key != SESSION || has_rolled_back || shown.is_none_or(|value| value.deadline.is_some()), || {
-                format!("site {id} has a key without the TTL that all its creators gave it")
-            })?;
         }
         Ok(())
     }
 
-    /// The oracle collects nothing, so it cannot tell which deadline of a deleted key an old copy brings back.
+    /// The oracle collects nothing, so it cannot tell which of a deleted key's deadlines an old copy brings back.
     fn follow_restored_deadline(&mut self, id: SiteId, key: Key, shown: Option<&Value>) {
         let own = self.shard(id).model.oracle.key(key);
+        let shown = shown.filter(|shown| shown.deadline.is_none_or(|at| own.has_had_deadline(at)));
         if let Some(shown) = shown.filter(|shown| own.has_other_leftover_deadline(shown.deadline)) {
             let author = self.author(id);
             self.shard(id).model.oracle.key_mut(key).replace_leftover_deadline(author, shown.deadline);
@@ -149,9 +150,8 @@ impl History {
             shard.model.is_joining &= source.is_joining || source.is_backfilling;
         }
         for key in KEYS {
-            let removals = self.old_removals(id, key);
+            self.note_doubt(id, key, from, source);
             self.receive(id, key, parcel);
-            self.note_doubt(id, key, self.old_removals(id, key) > removals);
         }
         self.cover(
             if page.is_restart { Case::FeedRestarted } else { Case::UnnoticedRollback },
@@ -166,17 +166,30 @@ impl History {
     }
 
     /// A page brings what its source knew about the elements that it names. At the end of the feed, the asker must have all
-    /// that the source knew, whatever the pages have named.
+    /// that the source knew, whatever the pages have named. Only a stale write stays until a page names its element.
     fn receive(&mut self, id: SiteId, key: Key, Parcel { page, source, .. }: &Parcel) {
-        let (theirs, Model { oracle, uncovering, .. }) = (source.oracle.key(key), &mut self.shard(id).model);
-        let elements = match page.keys.iter().find(|change| change.key == key) {
-            _ if page.report.is_some() && source.is_settled => Vec::from_iter(theirs.elements()),
-            Some(change) => change.members.iter().map(element).collect(),
-            None => return,
-        };
-        let own = oracle.key_mut(key);
+        let (theirs, change) = (source.oracle.key(key), page.keys.iter().find(|change| change.key == key));
+        let (is_complete, may_be_stale) = (page.report.is_some() && source.is_settled, self.may_be_stale(id));
+        if change.is_none() && !is_complete {
+            return;
+        }
+        let shard = self.shard(id);
+        let mut own = KeyWrites::clone(&shard.model.oracle.key(key));
         let hidden = Vec::from_iter(own.types().into_iter().skip(1));
-        own.receive(&theirs, elements.into_iter());
+        change.into_iter().for_each(|change| own.receive(&theirs, change.members.iter().map(element)));
+        match (is_complete, may_be_stale) {
+            (true, true) => own.receive_sparing(&theirs),
+            (true, false) => own.receive(&theirs, theirs.elements()),
+            (false, _) => {}
+        }
+        // A collection that hides another type may go before its tombstones arrive, if the source has removed it.
+        let mut covering = own.types();
+        covering.pop_last();
+        for kind in covering.into_iter().filter(|kind| *kind != Type::String && !shard.has_members(key, *kind)) {
+            own.receive(&theirs, theirs.elements().filter(|(of, _)| *of == kind));
+        }
+        let Model { oracle, uncovering, .. } = &mut shard.model;
+        oracle.key_mut(key).clone_from(&own);
         let Some(uncovered) = hidden.into_iter().find(|kind| own.types().first() == Some(kind)) else { return };
         let is_large = own.elements().filter(|(kind, _)| *kind == uncovered).count() > MEMBERS_AT_ONCE;
         uncovering.extend(is_large.then_some(key));
