@@ -174,6 +174,15 @@ impl<D: Disk> Source for LocalReplicas<'_, D> {
         self.logs.get(worker_of(shard, self.logs.len())).ok_or(Lack::Behind)?.term(shard, index).map_err(unreadable)
     }
 
+    fn time_ms(&self, shard: ShardId, index: u64) -> Option<u64> {
+        let log = self.logs.get(worker_of(shard, self.logs.len()))?;
+        let entry = entry_from_log(log.entries(shard, index, index + 1, u64::MAX).ok()?.pop()?).ok()?;
+        if entry.kind != EntryKind::Normal || entry.data.is_empty() {
+            return Some(0);
+        }
+        Payload::decode(entry.data).ok().map(|payload| payload.stamp.ms())
+    }
+
     fn sealer(&self) -> Option<&dyn Sealer> {
         self.sealer
     }

@@ -45,6 +45,9 @@ pub trait Source {
     /// The replica cannot tell.
     fn term(&self, shard: ShardId, index: u64) -> Result<Option<u64>, Lack>;
 
+    /// The timestamp of an entry, or 0 if it is one of Raft's own; `None` if the replica cannot read it.
+    fn time_ms(&self, shard: ShardId, index: u64) -> Option<u64>;
+
     /// The sealer of records and entries, if the job has subject keys.
     fn sealer(&self) -> Option<&dyn Sealer> {
         None

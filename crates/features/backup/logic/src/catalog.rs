@@ -235,10 +235,13 @@ impl Summary {
 }
 
 /// How far one shard has come.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Track {
     /// The log is archived up to here; `None` until the shard's first mark.
     pub archived: Option<Position>,
+    /// The timestamp of that entry, if the replica could read it. Earlier releases leave it out.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub archived_ms: Option<u64>,
     /// The key at which the newest full backup goes on, in Base64; `None` when it has all records.
     pub next_key: Option<String>,
     /// The highest index of a chunk of that backup.
@@ -246,6 +249,9 @@ pub struct Track {
     /// The term of that entry. Earlier releases leave it out.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub top_term: Option<u64>,
+    /// The timestamp of that entry, like `archived_ms`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub top_ms: Option<u64>,
     /// The shard's estimated size, and how much of that is left to copy.
     pub estimate: Option<(u64, u64)>,
     /// The shard's latest recovery from one survivor.

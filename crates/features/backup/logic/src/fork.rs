@@ -4,18 +4,19 @@
 //! The stamp alone proves nothing, because the original goes on using a stamp that its copy has inherited. The logs alone prove nothing
 //! either, because both can reach the same index and term. So a job takes a new stamp before it archives entries of a new term: all
 //! terms under an inherited stamp began before the copy was taken, and only the original has added entries to them.
+//! A copy of the processes' memory adds to the same terms, and is told apart by its entries' timestamps ([`crate::compare`]).
 
-use crate::catalog::{Position, Round, Track};
+use crate::catalog::{Round, Track};
 use crate::history::{History, Origin, own_history};
 use crate::layout::TimelineId;
-use crate::task::{Done, Lack};
-use crate::{Archive, Error, Source, Summary, Timeline};
+use crate::task::Done;
+use crate::{Archive, Error, Summary, Timeline};
 use cluster::{Backups, Histories, HistoryId, QUIET_MS};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use stdx::lineage::Point;
-use stdx::{ShardId, WallMs, show_time_ms};
+use stdx::{WallMs, show_time_ms};
 use xxhash_rust::xxh3::xxh3_64;
 
 /// Why a job has left its timeline for a new history.
@@ -59,8 +60,8 @@ pub struct Inspection {
     pub history: HistoryId,
     /// Whether the stamps show that it has another writer.
     pub is_contested: bool,
-    /// The timeline whose newest own stamp a copy may share, and the shards as of the last round with that stamp.
-    pub to_compare: Option<(String, BTreeMap<u32, Track>)>,
+    /// The timeline whose newest own stamp a copy may share, the last round with that stamp, and the shards as of that round.
+    pub to_compare: Option<(String, u64, BTreeMap<u32, Track>)>,
     /// How the job goes on if it is the only writer.
     pub resumed: Done,
     pub survey: Survey,
@@ -78,40 +79,6 @@ pub struct Fork {
     pub diverged: Option<(String, BTreeMap<u32, u64>)>,
     /// A single backup that the cluster has not completed. The other writer may have.
     pub unfinished: Option<u32>,
-}
-
-impl Track {
-    /// The newest entry that the shard's log objects and chunks depend on.
-    pub(crate) fn newest(&self) -> Option<Position> {
-        let chunk = self.top_term.map(|term| Position { index: self.top, term });
-        self.archived.into_iter().chain(chunk).max_by_key(|position| position.index)
-    }
-}
-
-/// The last index up to which a replica's log equals the archived log that ends at `end`.
-pub(crate) fn shared_index(source: &dyn Source, shard: ShardId, end: Position) -> Result<u64, Lack> {
-    let (start, applied) = source.span(shard)?;
-    if start.index > end.index {
-        return Err(Lack::Gone);
-    }
-    if source.term(shard, end.index)? == Some(end.term) {
-        return Ok(end.index);
-    }
-    // No entry of an earlier term can follow an applied one.
-    if applied.index < end.index && applied.term <= end.term {
-        return Err(Lack::Behind);
-    }
-    // The log may have been truncated or replaced since its span was read.
-    if source.span(shard)?.0 != start {
-        return Err(Lack::Behind);
-    }
-    let (mut shared, mut beyond) = (start.index, (applied.index + 1).min(end.index));
-    while shared + 1 < beyond {
-        let middle = shared.midpoint(beyond);
-        let is_shared = source.term(shard, middle)?.is_some_and(|term| term <= end.term);
-        *(if is_shared { &mut shared } else { &mut beyond }) = middle;
-    }
-    Ok(if start.term <= end.term && start.index < end.index { shared } else { 0 })
 }
 
 fn survey_of(listing: u64, own: HistoryId, histories: &[History]) -> Survey {
@@ -174,7 +141,7 @@ impl Archive {
             to_compare = match self.newest_round(&last) {
                 Err(error) if error.is_transient() => return Err(error),
                 // An earlier job may have had another master key.
-                read => read.ok().map(|round| (last.name, round.tracks)),
+                read => read.ok().map(|round| (last.name, last.head, round.tracks)),
             };
             break;
         }

@@ -20,6 +20,7 @@ mod archive;
 mod barrier;
 mod body;
 mod catalog;
+mod compare;
 mod envelope;
 mod erasures;
 mod error;

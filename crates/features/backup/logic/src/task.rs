@@ -2,6 +2,7 @@
 
 use crate::barrier::{Held, Hold};
 use crate::catalog::{Chunk, LogObject, LostSpan, Position, Proof, Round, Summary};
+use crate::compare::ArchivedEnd;
 use crate::fork::{Displaced, Fork, Inspection, Survey};
 use crate::layout::TimelineId;
 use crate::proof::Findings;
@@ -96,8 +97,8 @@ pub enum Work {
     Resume,
     /// Replaces `Resume` from `Feature::Lineage` on, which the next three need too.
     Inspect { cluster: Histories, displaced: Option<Displaced> },
-    /// Finds, for each shard, how far the replica's log equals the archived log that ends at this entry.
-    Compare { ends: BTreeMap<u32, Position> },
+    /// Finds, for each shard, how far the replica's log equals the archived log as of this round.
+    Compare { timeline: String, round: u64, ends: BTreeMap<u32, ArchivedEnd> },
     /// Stores the origin of a new history.
     Fork(Box<Fork>),
     /// Looks for other writers, unless the timelines' names have this hash.
@@ -147,6 +148,9 @@ pub enum Done {
         /// The term of the chunk's entry. Earlier releases send none.
         #[serde(default)]
         term: Option<u64>,
+        /// The timestamp of that entry. Earlier releases send none.
+        #[serde(default)]
+        time_ms: Option<u64>,
         next_key: Option<String>,
         left_bytes: u64,
     },
@@ -154,6 +158,9 @@ pub enum Done {
     Archived {
         log: Option<LogObject>,
         shards: BTreeMap<u32, Result<Position, Lack>>,
+        /// The timestamps of the entries that were reached. Earlier releases send none.
+        #[serde(default)]
+        times_ms: BTreeMap<u32, u64>,
     },
     Probed {
         exists: bool,

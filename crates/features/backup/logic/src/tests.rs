@@ -72,6 +72,10 @@ impl Source for Replicas {
     fn term(&self, _: ShardId, index: u64) -> Result<Option<u64>, Lack> {
         Ok((5..=7).contains(&index).then_some(1))
     }
+
+    fn time_ms(&self, _: ShardId, _: u64) -> Option<u64> {
+        None
+    }
 }
 
 /// The system shard, `default` and `coordination`, with cuts at 1,000 and 2,000. The shards in `changing` have entries in between.

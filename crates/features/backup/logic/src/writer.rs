@@ -2,7 +2,6 @@
 
 use crate::catalog::{Chunk, LogObject, Object, Position, Round, Summary};
 use crate::envelope::{self, FORMAT, SealingKey, UNSEALED_FORMAT};
-use crate::fork::shared_index;
 use crate::task::{Done, Failure, Outcome, Place, Task, Work};
 use crate::{Archive, Error, StoreError, Timeline, body, layout};
 use base64::Engine;
@@ -64,9 +63,10 @@ impl Writer {
             Work::Inspect { cluster, displaced } => {
                 Done::Inspected(Box::new(self.archive.inspect(self.job, &cluster, displaced.as_ref())?))
             }
-            Work::Compare { ends } => Done::Compared(
-                ends.into_iter().map(|(shard, end)| (shard, shared_index(source, ShardId(shard), end))).collect(),
-            ),
+            Work::Compare { timeline, round, ends } => {
+                let compare = |shard, end| self.archive.compare((&timeline, round), source, ShardId(shard), end);
+                Done::Compared(ends.into_iter().map(|(shard, end)| (shard, compare(shard, end))).collect())
+            }
             Work::Fork(fork) => self.archive.fork(self.job, &fork).map(|()| Done::Finished)?,
             Work::Survey { history, unless } => Done::Surveyed(self.archive.survey(history, unless)?),
             Work::Copy { place, shard, key, min_index, max_bytes } => {
@@ -77,7 +77,9 @@ impl Writer {
                 let Scanned { index, term, next_key, left_bytes } = scanned.map_err(Failure::Replica)?;
                 let chunk =
                     Chunk { shard, index, last: next_key.is_none(), object: self.upload(format, place, &raw, salt)? };
-                Done::Copied { chunk, term: Some(term), next_key: next_key.map(|key| STANDARD.encode(key)), left_bytes }
+                let (time_ms, next_key) =
+                    (source.time_ms(ShardId(shard), index), next_key.map(|key| STANDARD.encode(key)));
+                Done::Copied { chunk, term: Some(term), time_ms, next_key, left_bytes }
             }
             Work::Archive { place, shards } => self.archive_logs(format, place, &shards, source, salt)?,
             Work::Commit { place, summary, mut round } => {
@@ -123,8 +125,10 @@ impl Writer {
             spans.extend(reached.iter().map(|reached| (*shard, (after.index, reached.index))));
             shards.insert(*shard, reached);
         }
+        let time_of = |(shard, (_, last)): (&u32, &(u64, u64))| Some((*shard, source.time_ms(ShardId(*shard), *last)?));
+        let times_ms = spans.iter().filter_map(time_of).collect();
         let object = (!spans.is_empty()).then(|| self.upload(format, place, &raw, salt)).transpose()?;
-        Ok(Done::Archived { log: object.map(|object| LogObject { spans, object }), shards })
+        Ok(Done::Archived { log: object.map(|object| LogObject { spans, object }), shards, times_ms })
     }
 
     fn commit(&self, format: u32, place: Place, summary: Summary, round: &Round, salt: Salt) -> Result<Done, Error> {

@@ -74,6 +74,18 @@ pub fn check_own_restores(twin: &Twin) -> Checked {
     behind.map_or(Ok(()), |shard| Err(format!("the last writes of {} do not become restorable", shard.id)))
 }
 
+/// An admin deletes the folders and origins of all histories but the cluster's own, as the manual says.
+pub fn remove_other_histories(twin: &Twin) -> Checked {
+    let archive = twin.archive();
+    archive.choose(None, || Ok(twin.map.backups.clone())).map_err(failed)?;
+    let (own, mut prefixes) = (archive.chosen(), Vec::new());
+    prefixes.extend(timelines(&archive)?.iter().filter(|t| t.history() != own).map(|t| format!("{}/", t.name)));
+    let histories = archive.histories().map_err(failed)?;
+    prefixes.extend(histories.iter().filter(|other| other.id != own).map(|other| format!("histories/{}", other.id)));
+    twin.store.objects.lock().retain(|name, _| !prefixes.iter().any(|prefix| name.starts_with(prefix)));
+    choose(&twin.archive(), None).map_err(|error| format!("a removed history is still offered: {error}"))
+}
+
 impl Checker {
     pub fn new(standby: Archive) -> Checked<Checker> {
         choose(&standby, None).map_err(failed)?;

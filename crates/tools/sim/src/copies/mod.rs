@@ -5,6 +5,7 @@
 //! an admin dismisses the fork. The backup code is the real one, and the shards are plain logs.
 
 mod checker;
+mod openings;
 mod twin;
 
 use crate::layers::Cases;
@@ -12,6 +13,7 @@ use crate::run::{Failure, Outcome, words_of};
 use backup::HistoryId;
 use checker::{Checked, Checker};
 use cluster::{AdminCommand, ArchiveSettings, BackupChange, BackupKey, BackupSchedule, BackupSpec, HistoryChange};
+use openings::Opening;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 use stdx::{Rng, ShardId};
@@ -46,9 +48,13 @@ enum Case {
     AlertEnds,
     AlertReturns,
     RetentionResumes,
+    HistoryRemoved,
+    ChunkAhead,
+    MemoryUnnoticed,
 }
 
 struct World {
+    seed: u64,
     rng: Rng,
     now: u64,
     cases: Cases,
@@ -57,7 +63,7 @@ struct World {
 /// The history of a seed.
 pub fn run(seed: u64) -> Outcome {
     let cases = Case::VARIANTS.iter().map(|case| (case.into(), 0)).collect();
-    let mut world = World { rng: Rng::new(seed), now: 0, cases };
+    let mut world = World { seed, rng: Rng::new(seed), now: 0, cases };
     let failure = match catch_unwind(AssertUnwindSafe(|| world.run())) {
         Ok(checked) => checked.err().map(Failure::Invariant),
         Err(payload) => Some(Failure::Panic(words_of(payload.as_ref()))),
@@ -111,10 +117,17 @@ impl World {
 
     fn run(&mut self) -> Checked {
         let kind = [Case::CopiedStopped, Case::CopiedRunning, Case::CopiedRunning, Case::CopiedWithMemory];
-        let kind = kind[self.rng.below(kind.len() as u64) as usize];
-        self.count(kind, true);
-        let [mut original, mut copy] = self.make_twins(kind)?;
+        let (mut kind, opening) = (kind[self.rng.below(kind.len() as u64) as usize], Opening::of(self.seed));
+        let [mut original, mut copy] =
+            self.make_twins(if opening.is_some() { Case::CopiedWithMemory } else { kind })?;
         let mut checker = Checker::new(original.archive())?;
+        if let Some(opening) = opening {
+            self.open(opening, [&mut original, &mut copy], &mut checker)?;
+            kind = Case::CopiedRunning;
+        } else {
+            self.count(kind, true);
+            self.start_copy(kind, [&mut original, &mut copy]);
+        }
         let is_original_up = self.diverge(kind, [&mut original, &mut copy], &mut checker)?;
         self.count(Case::CopyForks, !copy.map.backups.histories.own.is_empty());
         self.count(Case::OriginalForks, !original.map.backups.histories.own.is_empty());
@@ -147,8 +160,16 @@ impl World {
         });
         checker::check_alone(&original)?;
         (copy.store, copy.rng, copy.skew_ms) = (original.store.clone(), self.rng.fork(), self.rng.range(1, 50));
+        Ok([original, copy])
+    }
+
+    fn start_copy(&mut self, kind: Case, [original, copy]: [&mut Twin; 2]) {
         if kind != Case::CopiedWithMemory {
             copy.boot();
+        }
+        if self.seed.is_multiple_of(2) {
+            // Terms, stamps and the job's memory of its own rounds must suffice.
+            (original.knows_times, copy.knows_times) = (false, false);
         }
         if kind == Case::CopiedStopped {
             original.boot();
@@ -156,7 +177,6 @@ impl World {
             // The copy's start gives its shards these very terms.
             original.elect(|shard| shard != ShardId::SYSTEM);
         }
-        Ok([original, copy])
     }
 
     /// Runs both until they have settled. Returns whether the original runs then.
@@ -244,10 +264,12 @@ impl World {
         self.count(Case::RetentionResumes, archive.chosen() == HistoryId::FIRST);
         // A fork holds everything since before it. Retention's own clock may have missed the leap, so the window can still span that.
         let dismissed_ms = original.map.backups.histories.others.values().filter_map(|other| other.dismissed_ms).max();
-        if dismissed_ms.is_some_and(|dismissed_ms| from > dismissed_ms) {
-            Ok(())
-        } else {
-            Err("retention does not resume after a fork".to_owned())
+        if dismissed_ms.is_none_or(|dismissed_ms| from <= dismissed_ms) {
+            return Err("retention does not resume after a fork".to_owned());
         }
+        self.count(Case::HistoryRemoved, true);
+        checker::remove_other_histories(&original)?;
+        (end..end + 10 * SECOND).for_each(|now| original.step(now));
+        checker::check_own_restores(&original)
     }
 }

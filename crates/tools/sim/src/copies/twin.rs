@@ -53,6 +53,10 @@ pub struct Twin {
     pub cut_off_until: u64,
     /// Whether tasks fail at random.
     pub is_faulty: bool,
+    /// Whether its replicas are too far behind to upload entries.
+    pub withholds_log: bool,
+    /// Whether its replicas can read the timestamps of entries.
+    pub knows_times: bool,
     now: u64,
     agents: BTreeMap<NodeId, Agent>,
     leader: NodeId,
@@ -75,6 +79,8 @@ impl Twin {
             skew_ms: 0,
             cut_off_until: 0,
             is_faulty: true,
+            withholds_log: false,
+            knows_times: true,
             now: 0,
             agents: BTreeMap::new(),
             leader: NODES[0],
@@ -116,6 +122,13 @@ impl Twin {
         self.deposed = Some(Deposed { node: self.leader, map: self.map.clone(), logs: self.logs.clone(), until });
         self.leader = NodeId(self.leader.0 % NODES.len() as u64 + 1);
         self.elect(|shard| shard == ShardId::SYSTEM);
+    }
+
+    /// The leader of the system shard dies with its job, and no other shard notices.
+    pub fn kill_leader(&mut self) {
+        self.agents.insert(self.leader, Agent::new(self.rng.fork(), None));
+        self.fail_over();
+        (self.deposed, self.events) = (None, BTreeMap::new());
     }
 
     pub fn write(&mut self, shard: ShardId) {
@@ -234,6 +247,9 @@ impl Source for Twin {
         _: usize,
         visit: &mut dyn FnMut(u64, u64, &Batch),
     ) -> Result<Position, Lack> {
+        if self.withholds_log {
+            return Err(Lack::Behind);
+        }
         if after.term != 0 && self.term(shard, after.index)? != Some(after.term) {
             return Err(Lack::Gone);
         }
@@ -253,5 +269,11 @@ impl Source for Twin {
 
     fn term(&self, shard: ShardId, index: u64) -> Result<Option<u64>, Lack> {
         Ok(index.checked_sub(1).and_then(|at| self.logs[&shard].get(at as usize)).map(|(term, _)| *term))
+    }
+
+    /// An entry's random value stands for its timestamp.
+    fn time_ms(&self, shard: ShardId, index: u64) -> Option<u64> {
+        let (_, value) = self.logs[&shard].get(index.checked_sub(1)? as usize).filter(|_| self.knows_times)?;
+        Some(value.unwrap_or(0))
     }
 }

@@ -56,8 +56,7 @@ impl Ledger {
         let mut rewritten = None;
         for (shard, record) in map.shards.iter().filter(|(_, record)| spec.copies(map, record.namespace)) {
             let archived = Some(Position { index: EMPTY_INDEX, term: 0 });
-            let new =
-                Track { archived, next_key: None, top: 0, top_term: None, estimate: None, recovered: record.recovered };
+            let new = Track { archived, recovered: record.recovered, ..Track::default() };
             if self.tracks.entry(*shard).or_insert(new).recovered < record.recovered {
                 rewritten = Some(*shard);
             }
@@ -78,7 +77,8 @@ impl Ledger {
             keys: Default::default(),
         });
         for track in self.tracks.values_mut() {
-            (track.next_key, track.top, track.top_term, track.estimate) = (Some(String::new()), 0, None, None);
+            (track.next_key, track.estimate) = (Some(String::new()), None);
+            (track.top, track.top_term, track.top_ms) = (0, None, None);
         }
         self.map_version = None;
     }
@@ -104,23 +104,36 @@ impl Ledger {
         1.0 - left / f64::max(size, 1.0)
     }
 
-    pub fn add_chunk(&mut self, chunk: Chunk, term: Option<u64>, next_key: Option<String>, left_bytes: u64) {
+    /// `term` and `time_ms` are those of the chunk's entry.
+    pub fn add_chunk(
+        &mut self,
+        chunk: Chunk,
+        (term, time_ms): (Option<u64>, Option<u64>),
+        next_key: Option<String>,
+        left_bytes: u64,
+    ) {
         let Some(track) = self.tracks.get_mut(&chunk.shard) else { return };
         assert!(track.next_key.is_some(), "a shard has one chunk in flight, and none after its last");
         track.next_key = next_key;
         if chunk.index > track.top {
-            (track.top, track.top_term) = (chunk.index, term);
+            (track.top, track.top_term, track.top_ms) = (chunk.index, term, time_ms);
         }
         track.estimate = track.estimate.map(|(whole, left)| (whole, left.min(left_bytes)));
         self.count(&chunk.object, chunk.object.raw_bytes);
         self.chunks.push(chunk);
     }
 
-    pub fn add_log(&mut self, log: LogObject, reached: impl Fn(u32) -> Option<Position>) {
+    pub fn add_log(
+        &mut self,
+        log: LogObject,
+        reached: impl Fn(u32) -> Option<Position>,
+        times_ms: &BTreeMap<u32, u64>,
+    ) {
         for (shard, (after, _)) in &log.spans {
             let Some(track) = self.tracks.get_mut(shard) else { continue };
             assert_eq!(track.archived.map(|at| at.index), Some(*after), "the archived log has no hole");
             track.archived = reached(*shard).or(track.archived);
+            track.archived_ms = times_ms.get(shard).copied();
         }
         self.count(&log.object, 0);
         self.logs.push(log);

@@ -57,17 +57,21 @@ impl Job {
                 self.note_round(cx, place, summary, &round);
                 self.backoff.1 = Duration::ZERO;
             }
-            (Work::Copy { max_bytes, .. }, Done::Copied { chunk, term, next_key, left_bytes }, Some(ledger)) => {
+            (
+                Work::Copy { max_bytes, .. },
+                Done::Copied { chunk, term, time_ms, next_key, left_bytes },
+                Some(ledger),
+            ) => {
                 self.uploads.copied(spec, (chunk.object.raw_bytes, max_bytes), task.began, cx.now);
-                ledger.add_chunk(chunk, term, next_key, left_bytes);
+                ledger.add_chunk(chunk, (term, time_ms), next_key, left_bytes);
                 if ledger.has_all_records() {
                     self.cutter.hurry();
                 }
                 self.advanced_at = cx.now;
             }
-            (Work::Archive { shards: wanted, .. }, Done::Archived { log, shards }, Some(ledger)) => {
+            (Work::Archive { shards: wanted, .. }, Done::Archived { log, shards, times_ms }, Some(ledger)) => {
                 let reached = |shard: u32| shards.get(&shard)?.as_ref().ok().copied();
-                log.into_iter().for_each(|log| ledger.add_log(log, reached));
+                log.into_iter().for_each(|log| ledger.add_log(log, reached, &times_ms));
                 for (shard, _, last) in wanted {
                     match shards.get(&shard) {
                         Some(Err(lack)) => {

@@ -11,7 +11,8 @@
 
 use super::stamps::{Fate, Proposal, draw};
 use crate::agent::{Output, Surroundings};
-use crate::catalog::{Position, Track};
+use crate::catalog::Track;
+use crate::compare::ArchivedEnd;
 use crate::fork::{Displaced, Fork, Inspection};
 use crate::task::{Lack, Work};
 use cluster::{Histories, HistoryId};
@@ -23,6 +24,8 @@ use stdx::{Mono, NodeId, Rng};
 const RETRY: Duration = Duration::from_millis(200);
 /// A shard that no replica can vouch for holds the other shards' backups up for so long.
 const COMPARISON_TIMEOUT: Duration = Duration::from_secs(20);
+/// A leader has every committed entry. If it lacks an archived one for so long, and no other replica has it, it is another writer's.
+const OVERDUE: Duration = Duration::from_secs(10);
 
 /// See the module.
 #[derive(Debug, Default)]
@@ -41,6 +44,8 @@ pub struct Comparison {
     basis: Histories,
     /// The shards without a verdict, each with the nodes whose log no longer reaches back far enough.
     open: BTreeMap<u32, (Track, BTreeSet<NodeId>)>,
+    /// For each shard whose leader lacks the archived entry: that leader, and since when it does.
+    lacking: BTreeMap<u32, (NodeId, Mono)>,
     /// The shards whose log differs, each with the last index that it shares with the archive.
     diverged: BTreeMap<u32, u64>,
     began: Mono,
@@ -57,9 +62,10 @@ pub enum Next {
 impl Takeover {
     /// Takes the result of the inspection.
     pub fn inspected(&mut self, inspection: Inspection, basis: Histories, now: Mono) {
-        let tracks = inspection.to_compare.iter().flat_map(|(_, tracks)| tracks);
+        let tracks = inspection.to_compare.iter().flat_map(|(.., tracks)| tracks);
         let open = tracks.map(|(shard, track)| (*shard, (track.clone(), BTreeSet::new()))).collect();
-        let comparison = Comparison { inspection, basis, open, diverged: BTreeMap::new(), began: now, ask_at: now };
+        let (lacking, diverged) = Default::default();
+        let comparison = Comparison { inspection, basis, open, lacking, diverged, began: now, ask_at: now };
         *self = Takeover::Comparing(Box::new(comparison));
     }
 
@@ -77,6 +83,9 @@ impl Takeover {
                     comparison.diverged.insert(shard, index);
                 }
                 Err(Lack::Gone) => _ = gone.insert(node),
+                Err(Lack::Behind) if cx.live_leader(shard) == Some(node) => {
+                    comparison.lacking.entry(shard).or_insert((node, cx.now));
+                }
                 Ok(_) | Err(_) => {}
             }
         }
@@ -114,7 +123,7 @@ impl Takeover {
                     cluster: basis,
                     found_ms: cx.wall.0,
                     displaced: displaced.cloned(),
-                    diverged: inspection.to_compare.map(|(timeline, _)| (timeline, diverged)),
+                    diverged: inspection.to_compare.map(|(timeline, ..)| (timeline, diverged)),
                     unfinished: cx.map.backups.find_running(false).map(|(job, _)| job),
                 };
                 *self = Takeover::Forking(proposal, Box::new(fork));
@@ -144,17 +153,25 @@ impl Comparison {
     }
 
     fn questions(&mut self, cx: &Surroundings<'_>, busy: &BTreeSet<NodeId>) -> Vec<(NodeId, Work)> {
-        if cx.now < self.ask_at {
+        let Some((timeline, round, _)) = self.inspection.to_compare.as_ref().filter(|_| cx.now >= self.ask_at) else {
             return Vec::new();
-        }
+        };
+        self.lacking.retain(|shard, (leader, _)| cx.live_leader(*shard) == Some(*leader));
         self.ask_at = cx.now + RETRY;
-        let mut by_node = BTreeMap::<NodeId, BTreeMap<u32, Position>>::new();
+        let mut by_node = BTreeMap::<NodeId, BTreeMap<u32, ArchivedEnd>>::new();
         for (shard, (track, gone)) in &self.open {
             for node in live_holders(cx, *shard).filter(|node| !busy.contains(node) && !gone.contains(node)) {
-                by_node.entry(node).or_default().extend(track.newest().map(|end| (*shard, end)));
+                let lacking = self.lacking.get(shard);
+                let is_overdue =
+                    lacking.is_some_and(|(leader, since)| *leader == node && cx.now.since(*since) >= OVERDUE);
+                by_node
+                    .entry(node)
+                    .or_default()
+                    .extend(track.end().map(|end| (*shard, ArchivedEnd { is_overdue, ..end })));
             }
         }
-        by_node.into_iter().map(|(node, ends)| (node, Work::Compare { ends })).collect()
+        let work = |ends| Work::Compare { timeline: timeline.clone(), round: *round, ends };
+        by_node.into_iter().map(|(node, ends)| (node, work(ends))).collect()
     }
 }
 

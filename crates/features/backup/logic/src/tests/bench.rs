@@ -201,4 +201,8 @@ impl Source for Bench {
     fn term(&self, _: ShardId, index: u64) -> Result<Option<u64>, Lack> {
         Ok((index <= self.now_ms / STEP_MS).then_some(1))
     }
+
+    fn time_ms(&self, _: ShardId, index: u64) -> Option<u64> {
+        Some(index * STEP_MS)
+    }
 }
