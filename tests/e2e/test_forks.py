@@ -134,7 +134,7 @@ def test_a_running_gateway_carries_no_map_into_old_copies():
     with Cluster(dict.fromkeys(range(3), "all"), founders=3).start() as system:
 
         def add_gateway(others):
-            system.token = make_token(system, gateway, "--gateways")
+            system.token = make_token(system, others[0], "--gateways")
             system.add_gateway(gateway, f"join.address=127.0.0.1:{system.nodes[others[0]].peer}")
 
         _, others = fork(system, add_gateway)
