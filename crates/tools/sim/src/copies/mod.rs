@@ -150,7 +150,7 @@ impl World {
         // A copy is then likely to be taken between two chunks.
         let full_every_ms = if full_every_ms % 4 == 0 { 1_000 } else { full_every_ms };
         self.now = self.rng.range(8 * SECOND, 25 * SECOND);
-        let [mut original, mut copy] = [(); 2].map(|()| {
+        let [original, mut copy] = [(); 2].map(|()| {
             let mut twin = Twin::new(seed);
             twin.submit(&start(Some(BackupSchedule { full_every_ms, keep_ms, archive })));
             // A job that has not taken over yet cannot tell a copy of its memory from itself.

@@ -13,8 +13,12 @@ use workload::Protocol;
 const STREAM: u64 = 0x7061_7573_6573;
 /// One seed in this many has transactions across shards.
 const TRANSACTIONS_ONE_IN: u64 = 3;
+/// One seed in this many has no other faults, and many readers.
+const FOCUSED_ONE_IN: u64 = 3;
 /// The longest safety phase.
 const FAULTY_MAX: Duration = Duration::from_secs(16);
+/// With this timeout, clients that wait at a paused node connect again after an election, and some wait there until it resumes.
+const FOCUSED_TIMEOUT: Duration = Duration::from_millis(2_500);
 const FIRST_PAUSE: Duration = Duration::from_secs(2);
 /// With this timeout, clients leave a paused node, write elsewhere, and come back before it resumes.
 const SHORT_TIMEOUT: Duration = Duration::from_millis(400);
@@ -24,6 +28,9 @@ const CUT_OFF_AFTERWARDS: Duration = Duration::from_millis(400);
 /// An ordinary plan, or one of the layer `transactions`, with the pauses added.
 pub(super) fn plan(seed: u64) -> Plan {
     let rng = &mut Rng::new(seed ^ STREAM);
+    if seed % FOCUSED_ONE_IN == 1 && seed < FIRST_TABLE_SEED {
+        return focused_plan(seed, rng);
+    }
     let mut plan = loop {
         // The seed decides the engine, as in all layers.
         let base = rng.below(FIRST_TABLE_SEED) + if seed < FIRST_TABLE_SEED { 0 } else { FIRST_TABLE_SEED };
@@ -45,6 +52,23 @@ pub(super) fn plan(seed: u64) -> Plan {
         plan.shape.proxies |= plan.has_transactions();
     }
     add_pauses(&mut plan, rng);
+    plan
+}
+
+/// Each of three nodes is paused in turn, and wakes cut off. Meanwhile many clients write elsewhere, and queue reads at it.
+fn focused_plan(seed: u64, rng: &mut Rng) -> Plan {
+    let mut plan = Plan::steady(seed, 3, 0, FAULTY_MAX);
+    (plan.shape.lease_reads, plan.shape.shards, plan.client_timeout) = (false, 1, FOCUSED_TIMEOUT);
+    for protocol in [Protocol::Redis, Protocol::Redis, Protocol::Etcd] {
+        plan.workloads.push(Load { kind: LoadKind::WeakReads(protocol), seed: rng.next_u64(), clients: 12 });
+    }
+    let (mut at, mut node) = (FIRST_PAUSE, 1 + rng.below(plan.shape.nodes));
+    while at < plan.faulty {
+        let (peer, lasts) = (1 + node % plan.shape.nodes, Duration::from_millis(rng.range(2_600, 3_500)));
+        let pause = Fault { at, kind: Kind::UncountedPause, node: NodeId(node), peer: NodeId(peer), lasts, dice: 0 };
+        plan.faults.extend([pause, Fault { kind: Kind::Partition, lasts: lasts + CUT_OFF_AFTERWARDS, ..pause }]);
+        (at, node) = (at + lasts + 2 * CUT_OFF_AFTERWARDS, peer);
+    }
     plan
 }
 
