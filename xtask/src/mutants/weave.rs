@@ -41,7 +41,7 @@ fn is_selected(name: &str) -> String {
 fn enclosing_body(source: &str, text: Range<usize>) -> Option<Range<usize>> {
     source[..text.start].match_indices("fn ").find_map(|(at, _)| {
         let prefix = source[..at].rsplit('\n').next()?;
-        if !prefix.split_whitespace().all(|word| word.starts_with("pub") || word == "async") {
+        if !prefix.split_whitespace().all(|word| word.starts_with("pub") || word.ends_with(')') || word == "async") {
             return None;
         }
         let indent = &prefix[..prefix.len() - prefix.trim_start().len()];

@@ -121,7 +121,7 @@ pub enum ConsensusInput {
         term: u64,
         /// Encoded entries.
         entries: Vec<Bytes>,
-        /// Their claim to the reserve of a full disk. Unless the shard is rationed, it is `Growth`.
+        /// Their claim to the reserve of a full disk. Unless the disks are full, it is `Growth`.
         claim: Claim,
     },
     /// The write set of this ticket is durable.
@@ -290,7 +290,7 @@ pub enum StateEvent {
     /// Redelivers all entries after this index that `Committed` has delivered.
     Replayed(ShardId, u64, Vec<Entry>),
     /// The shard's disks are full, and take only requests with at least this claim; `None` ends that.
-    Rationed(ShardId, Option<Claim>),
+    ClaimRequired(ShardId, Option<Claim>),
     /// Raft accepted the installed snapshot: the replica continues from it.
     SnapshotAccepted(ShardId, SnapshotMeta),
     /// The replica has left its group, and the cluster map does not place it here: it is removed.

@@ -194,6 +194,19 @@ pub fn read_users(view: &dyn View) -> Result<Result<Users, String>, EngineError>
 }
 
 impl ProposalBuilder {
+    /// Reads or changes the standby's checkpoint.
+    ///
+    /// # Errors
+    /// As `evaluate`.
+    pub fn standby_checkpoint(
+        &mut self,
+        on: &mut LeaderContext<'_>,
+        env: Env,
+        action: checkpoint::Action,
+    ) -> Result<Evaluated, EngineError> {
+        self.run(on, env, |ctx| Ok(checkpoint::perform(ctx.staging()?, action)?))
+    }
+
     /// Changes the cluster map and the users together, or neither. An error of either change is the line of the reply.
     ///
     /// # Errors

@@ -162,7 +162,7 @@ impl Sweeper {
         // A revocation is a log entry, which a deposed leader cannot commit.
         let watched = Watched { elapsed, leads: cx.handle().hears_majority(cx.now), written: proposer.take_puts() };
         let (env, limits) = (cx.env(), self.limits(cx.handle()));
-        let maintained = proposer.build(cx, |builder, on| builder.tend(on, env, &limits, watched))?;
+        let maintained = proposer.build(cx, |builder, on| builder.maintain(on, env, &limits, watched))?;
         let is_applying_rules = apply_privacy_rules(env, proposer, cx)?;
         proposer.drop_empty_entry();
         proposer.seal_if_large(cx);

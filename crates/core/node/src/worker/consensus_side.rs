@@ -132,7 +132,7 @@ pub struct ConsensusSide<D: Disk> {
     /// Bytes proposed into the reserve since the last time that no disk was full.
     reserve_used: u64,
     /// The shards whose state side takes only requests with at least this claim.
-    rationed: BTreeMap<ShardId, Claim>,
+    required_claims: BTreeMap<ShardId, Claim>,
     resigned: bool,
     /// A fatal error is ending the process, so all input is ignored.
     failed: bool,
@@ -171,7 +171,7 @@ impl<D: Disk + Clone> ConsensusSide<D> {
             disk_full: false,
             space: Space::AMPLE,
             reserve_used: 0,
-            rationed: BTreeMap::new(),
+            required_claims: BTreeMap::new(),
             resigned: false,
             failed: false,
             impaired: false,

@@ -130,7 +130,7 @@ fn attached(space: &Keyspace<'_>, id: i64, bytes_max: usize) -> Result<(Vec<Byte
 }
 
 /// Revokes a lease and deletes its keys, in order and in one revision. If they do not fit, the lease stays with a TTL
-/// of 0, and `tend` deletes the rest in later revisions.
+/// of 0, and `maintain` deletes the rest in later revisions.
 pub(crate) fn revoke(ctx: &mut Ctx<'_>, id: i64) -> Outcome<LeaseRevokeResponse> {
     if ctx.get(&lease_key(id))?.is_none() {
         return refuse(Error::LeaseNotFound);

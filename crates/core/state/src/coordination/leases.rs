@@ -10,7 +10,7 @@
 
 use super::keyspace::Keyspace;
 use super::lease;
-use super::tend::STEP_MAX;
+use super::maintenance::STEP_MAX;
 use std::collections::{BTreeMap, BTreeSet};
 use storage::EngineError;
 

@@ -25,6 +25,7 @@ mod keyspace;
 mod lease;
 mod leases;
 mod lengths;
+mod maintenance;
 mod outline;
 mod page;
 mod range;
@@ -32,16 +33,15 @@ mod retention;
 mod revision;
 mod span;
 mod system;
-mod tend;
 mod txn;
 mod write;
 
 pub use auth::is_cluster_map_read;
 pub use erasure::value_of;
 pub use hash::KeyHash;
+pub use maintenance::{Maintained, Watched};
 pub use range::{is_in_key_order, is_plain_range};
 pub use system::Document;
-pub use tend::{Maintained, Watched};
 
 pub(crate) use erasure::{compact_past, delete_keys, deleted_in, oldest_changes};
 pub(crate) use leases::Leases;
@@ -206,6 +206,25 @@ impl ProposalBuilder {
         let is_refused = matches!(evaluated.reply, Reply::Error(_));
         debug_assert!(!(is_refused && evaluated.effects), "a refused etcd request has no effects");
         Ok(evaluated)
+    }
+
+    /// Takes one step of an etcd namespace's background work.
+    ///
+    /// # Errors
+    /// When the engine cannot read.
+    pub fn maintain(
+        &mut self,
+        on: &mut LeaderContext<'_>,
+        env: Env,
+        limits: &Limits,
+        watched: Watched,
+    ) -> Result<Maintained, EngineError> {
+        let mut maintained = Maintained::default();
+        self.run(on, env, |ctx| {
+            maintained = maintenance::step(ctx, limits, watched)?;
+            Ok(Reply::Null)
+        })?;
+        Ok(maintained)
     }
 }
 

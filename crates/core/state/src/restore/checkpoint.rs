@@ -6,8 +6,6 @@
 //!   0c 03   the source's system shard, which changes less often
 //! ```
 
-use crate::env::Env;
-use crate::proposal::{Evaluated, LeaderContext, ProposalBuilder};
 use crate::records::{Kind, damaged};
 use crate::staging::Staging;
 use bytes::Bytes;
@@ -68,22 +66,7 @@ pub enum Action {
     Clear(u32),
 }
 
-impl ProposalBuilder {
-    /// Reads or changes the standby's checkpoint.
-    ///
-    /// # Errors
-    /// As `evaluate`.
-    pub fn standby_checkpoint(
-        &mut self,
-        on: &mut LeaderContext<'_>,
-        env: Env,
-        action: Action,
-    ) -> Result<Evaluated, EngineError> {
-        self.run(on, env, |ctx| Ok(perform(ctx.staging()?, action)?))
-    }
-}
-
-fn perform(staging: &mut Staging<'_>, action: Action) -> Result<Reply, EngineError> {
+pub(super) fn perform(staging: &mut Staging<'_>, action: Action) -> Result<Reply, EngineError> {
     let stored = Header::read(staging)?.unwrap_or_default();
     match action {
         Action::Fence(new) => return fence(staging, stored, new),

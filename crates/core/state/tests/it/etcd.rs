@@ -177,7 +177,7 @@ fn compare(etcd: Option<Etcd>) {
             }
         }
         for shard in &mut shards {
-            shard.tend(n % 3);
+            shard.maintain(n % 3);
         }
         draw.revision = shards[0].revision();
     }
@@ -229,7 +229,7 @@ fn events_rebuild_the_keyspace() {
         let request = CompactionRequest { revision: after, physical: false };
         shard.coordinate(&Coordinate::Compact(request));
     }
-    while shard.tend(0).more {}
+    while shard.maintain(0).more {}
     shard.settle();
     let history = shard.base.0.keys().filter(|key| matches!(key[0], 0x42..=0x44)).count();
     let large = built.values().filter(|kv| kv.value.len() > 1024).count();
@@ -331,7 +331,7 @@ fn a_quota_lifts_by_itself() {
     assert_eq!(shard.coordinate(&put(0)), full, "the history holds the values");
     let request = CompactionRequest { revision: shard.revision(), physical: true };
     assert!(matches!(shard.coordinate(&Coordinate::Compact(request)), command::Reply::Bulk(_)));
-    while shard.tend(0).more {}
+    while shard.maintain(0).more {}
     assert!(matches!(shard.coordinate(&put(0)), command::Reply::Bulk(_)));
 }
 
@@ -345,11 +345,11 @@ fn history_grows_old_whoever_leads() {
     shard.limits.keep_history = Some(std::time::Duration::from_secs(KEPT_S as u64));
     for second in 0..3 * KEPT_S {
         shard.coordinate(&Coordinate::Put(PutRequest { key: b("k"), ..PutRequest::default() }));
-        shard.tend(100);
+        shard.maintain(100);
         shard.env.now_ms += 1_000;
         if second % 2 == 0 { shard.failover() } else { shard.lose() }
     }
-    while shard.tend(100).more {}
+    while shard.maintain(100).more {}
     shard.settle();
     let events = shard.coordinate(&Coordinate::Events { after: 0, max_bytes: 1, wait_ms: 0, inline_bytes: None });
     let command::Reply::Bulk(events) = events else { panic!("{events:?}") };
@@ -358,13 +358,13 @@ fn history_grows_old_whoever_leads() {
     let idle = shard.base.clone();
     for _ in 0..2 * KEPT_S {
         shard.env.now_ms += 1_000;
-        while shard.tend(100).more {}
+        while shard.maintain(100).more {}
         shard.settle();
     }
     assert!(shard.base != idle, "the last revisions grow old, too");
     let idle = shard.base.clone();
     shard.env.now_ms += 2_000 * KEPT_S as u64;
-    shard.tend(100);
+    shard.maintain(100);
     shard.settle();
     assert!(shard.base == idle, "who is idle writes nothing");
 }
@@ -384,14 +384,14 @@ fn the_last_compacted_revision_is_told_whole() {
     let success = vec![nested(Request::RequestPut(put)), nested(Request::RequestDeleteRange(delete))];
     shard.coordinate(&Coordinate::Txn(TxnRequest { success, ..TxnRequest::default() }));
     shard.coordinate(&Coordinate::Compact(CompactionRequest { revision: 2, physical: true }));
-    while shard.tend(0).more {}
+    while shard.maintain(0).more {}
     let events = shard.coordinate(&Coordinate::Events { after: 1, max_bytes: 1000, wait_ms: 0, inline_bytes: None });
     let command::Reply::Bulk(events) = events else { panic!("{events:?}") };
     let events = WatchResponse::decode(events).unwrap().events;
     assert_eq!(events.iter().map(|event| event.r#type).collect::<Vec<_>>(), [0, 1]);
     shard.coordinate(&Coordinate::Put(PutRequest { key: b("other"), ..PutRequest::default() }));
     shard.coordinate(&Coordinate::Compact(CompactionRequest { revision: 3, physical: true }));
-    while shard.tend(0).more {}
+    while shard.maintain(0).more {}
     shard.settle();
     assert!(!shard.base.0.keys().any(|key| key[0] == 0x42), "no earlier version is left");
 }
@@ -499,7 +499,7 @@ fn a_lease_with_very_many_keys_is_never_read_whole() {
     let records = crate::support::LOOKED_AT.get() - before;
     assert!(records < KEYS / 2, "{records}");
     for _ in 0..KEYS / 10 {
-        shard.tend(100);
+        shard.maintain(100);
     }
     let left = shard.base.0.keys().filter(|key| matches!(key[0], 0x41 | 0x45 | 0x46)).count();
     assert_eq!(left, 0, "the rest followed");

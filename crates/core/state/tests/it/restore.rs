@@ -44,7 +44,7 @@ fn compaction_crosses_the_gaps_of_two_restores() {
     assert!(events(&mut shard, 3).canceled);
     assert_eq!(events(&mut shard, 2_000_000).events.len(), 1);
 
-    while shard.tend(0).more {}
+    while shard.maintain(0).more {}
     shard.settle();
     let count = |kind: Kind| shard.base.0.keys().filter(|key| key[0] == kind as u8).count();
     assert_eq!([Kind::Current, Kind::Former, Kind::Deleted, Kind::Revision].map(count), [2, 0, 0, 2]);

@@ -46,9 +46,10 @@ impl Governed {
 
     /// Finishes all background work, and returns the size of the index.
     fn finish(&mut self) -> usize {
-        while self.step() || self.shard.collect(20).more || (self.published.is_coordination && self.shard.tend(1).more)
-        {
-        }
+        while self.step()
+            || self.shard.collect(20).more
+            || (self.published.is_coordination && self.shard.maintain(1).more)
+        {}
         self.shard.settle();
         integrity::check(&self.shard.base, self.shard.env.layout);
         verify_index(&self.shard.base, self.shard.env.now_ms).unwrap().unwrap()

@@ -88,6 +88,27 @@ impl Archive {
         if self.marker()?.cluster == format!("{source:016x}") { Ok(()) } else { Err(Error::Foreign) }
     }
 
+    /// Before a destination without a marker is claimed: refuses if it holds another cluster's backups.
+    fn check_claimable(&self, source: u64) -> Result<(), Error> {
+        if self.timeline_names()?.is_empty() {
+            return Ok(());
+        }
+        let newest = self.timelines()?.into_iter().flatten().rfind(|timeline| timeline.summary.window().is_some());
+        match newest.map(|timeline| self.plan_end(&timeline)).transpose() {
+            Ok(Some(plan)) if plan.map.backups.source != source => Err(Error::Foreign),
+            read => read.map(drop),
+        }
+    }
+
+    /// Before a round is committed or objects are removed: refuses if the marker has come to name another cluster. Ownership
+    /// never passes to another cluster, not even to a promoted standby, but a marker may be deleted or replaced.
+    pub(crate) fn check_fence(&self, source: u64) -> Result<(), Error> {
+        match self.check_owner(source) {
+            Err(Error::NoBackup | Error::Damaged { .. }) => Ok(()),
+            checked => checked,
+        }
+    }
+
     pub(crate) fn has_keys(&self) -> bool {
         !self.keys.is_empty()
     }

@@ -9,8 +9,8 @@
 use crate::catalog::{Round, Track};
 use crate::history::{History, Origin, own_history};
 use crate::layout::TimelineId;
-use crate::task::Done;
-use crate::{Archive, Error, Summary, Timeline};
+use crate::task::{Done, Place};
+use crate::{Archive, Error, StoreError, Summary, Timeline};
 use cluster::{Backups, Histories, HistoryId, QUIET_MS};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -93,6 +93,28 @@ fn survey_of(listing: u64, own: HistoryId, histories: &[History]) -> Survey {
 }
 
 impl Archive {
+    /// Finds the round that a job goes on from, or else the timeline that it begins.
+    pub(crate) fn resume(&self, history: HistoryId, job: u32) -> Result<Done, Error> {
+        let Some(id) = self.timeline_names()?.into_iter().rfind(|id| (id.history, id.job) == (history, job)) else {
+            return Ok(Done::Fresh { timeline: 1, gap: None });
+        };
+        let read = self.timeline(id.to_string()).and_then(|timeline| {
+            let Some(timeline) = timeline else { return Ok(None) };
+            timeline.damage.clone().map_or(Ok(()), Err)?;
+            let (place, round) =
+                (Place { timeline: id.number, round: timeline.head, history }, self.newest_round(&timeline)?);
+            Ok(Some(Done::Resumed { place, summary: timeline.summary, round }))
+        });
+        let why = match read {
+            Ok(Some(resumed)) => return Ok(resumed),
+            Ok(None) => "its rounds are missing".to_owned(),
+            Err(error) if error.is_transient() => return Err(error),
+            Err(error @ (Error::NewerFormat(_) | Error::Store(StoreError::Refused(_)))) => return Err(error),
+            Err(error) => error.to_string(),
+        };
+        Ok(Done::Fresh { timeline: id.number + 1, gap: Some(format!("the archive could not be continued: {why}")) })
+    }
+
     fn listing(&self) -> Result<u64, Error> {
         Ok(xxh3_64(self.timeline_names()?.iter().map(TimelineId::to_string).collect::<String>().as_bytes()))
     }

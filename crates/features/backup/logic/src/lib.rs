@@ -24,7 +24,6 @@ mod compare;
 mod envelope;
 mod erasures;
 mod error;
-mod fence;
 mod follow;
 mod fork;
 mod history;

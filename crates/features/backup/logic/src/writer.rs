@@ -168,30 +168,6 @@ impl Writer {
     }
 }
 
-impl Archive {
-    /// Finds the round that a job goes on from, or else the timeline that it begins.
-    pub(crate) fn resume(&self, history: HistoryId, job: u32) -> Result<Done, Error> {
-        let Some(id) = self.timeline_names()?.into_iter().rfind(|id| (id.history, id.job) == (history, job)) else {
-            return Ok(Done::Fresh { timeline: 1, gap: None });
-        };
-        let read = self.timeline(id.to_string()).and_then(|timeline| {
-            let Some(timeline) = timeline else { return Ok(None) };
-            timeline.damage.clone().map_or(Ok(()), Err)?;
-            let (place, round) =
-                (Place { timeline: id.number, round: timeline.head, history }, self.newest_round(&timeline)?);
-            Ok(Some(Done::Resumed { place, summary: timeline.summary, round }))
-        });
-        let why = match read {
-            Ok(Some(resumed)) => return Ok(resumed),
-            Ok(None) => "its rounds are missing".to_owned(),
-            Err(error) if error.is_transient() => return Err(error),
-            Err(error @ (Error::NewerFormat(_) | Error::Store(StoreError::Refused(_)))) => return Err(error),
-            Err(error) => error.to_string(),
-        };
-        Ok(Done::Fresh { timeline: id.number + 1, gap: Some(format!("the archive could not be continued: {why}")) })
-    }
-}
-
 impl Round {
     /// Cuts the names out of the positions where copying goes on. A job that resumes there copies some records twice, which the log
     /// repairs like any other difference between chunks.

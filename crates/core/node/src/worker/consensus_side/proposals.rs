@@ -77,7 +77,7 @@ impl<D: Disk + Clone> ConsensusSide<D> {
         let Some(fault) = refusal else { return };
         slot.refused_epoch = epoch;
         if fault == Fault::DiskFull {
-            self.ration(shard, claim, out);
+            self.require_claim(shard, claim, out);
         }
         let (sequence, count) = (sequence + taken, total - taken);
         out.push(ConsensusOutput::State(StateEvent::Refused { shard, sequence, count, fault }));

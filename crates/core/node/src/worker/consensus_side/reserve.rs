@@ -1,4 +1,4 @@
-//! Admits proposals by free disk space. The first proposal that does not fit makes its shard's state side ration
+//! Admits proposals by free disk space. The first proposal that does not fit makes its shard's state side restrict
 //! requests (`Conditions::required_claim` in `replica`), and its later proposals may use the reserve.
 
 use super::ConsensusSide;
@@ -29,25 +29,25 @@ impl<D: Disk + Clone> ConsensusSide<D> {
     }
 
     /// After a refusal, the shard tries again with the requests that have a stronger claim, if there is one.
-    pub(super) fn ration(&mut self, shard: ShardId, refused: Claim, out: &mut Vec<ConsensusOutput>) {
+    pub(super) fn require_claim(&mut self, shard: ShardId, refused: Claim, out: &mut Vec<ConsensusOutput>) {
         let least = refused.stronger().map(|claim| claim.max(self.weakest_claim()));
-        self.rationed.remove(&shard);
-        self.rationed.extend(least.map(|least| (shard, least)));
-        out.push(ConsensusOutput::State(StateEvent::Rationed(shard, least)));
+        self.required_claims.remove(&shard);
+        self.required_claims.extend(least.map(|least| (shard, least)));
+        out.push(ConsensusOutput::State(StateEvent::ClaimRequired(shard, least)));
     }
 
-    /// Sends changes of rationing to the rationed shards, including hibernating ones.
+    /// Sends changes of the required claim to the shards that have one, including hibernating ones.
     pub(super) fn review_rationing(&mut self, out: &mut Vec<ConsensusOutput>) {
         if self.full.is_empty() {
             self.reserve_used = 0;
         }
-        for (shard, told) in std::mem::take(&mut self.rationed) {
+        for (shard, told) in std::mem::take(&mut self.required_claims) {
             let Some(slot) = self.slots.get(&shard) else { continue };
             let is_full = self.disk_full || !slot.majority_has_space(self.node, false, &self.full);
             let claim = is_full.then(|| self.weakest_claim());
-            self.rationed.extend(claim.map(|claim| (shard, claim)));
+            self.required_claims.extend(claim.map(|claim| (shard, claim)));
             if claim != Some(told) {
-                out.push(ConsensusOutput::State(StateEvent::Rationed(shard, claim)));
+                out.push(ConsensusOutput::State(StateEvent::ClaimRequired(shard, claim)));
             }
         }
     }

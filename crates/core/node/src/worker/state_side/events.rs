@@ -37,7 +37,7 @@ impl<R: Clone> StateSide<R> {
                     step = self.system.observe(&shard.state().store, round.out);
                 }
             }
-            StateEvent::Rationed(_, least) => shard.require_claim(least),
+            StateEvent::ClaimRequired(_, least) => shard.require_claim(least),
             StateEvent::BarrierPassed { token, .. } => shard.barrier_ended(token, true, round),
             StateEvent::BarrierFailed { token, .. } => shard.barrier_ended(token, false, round),
             StateEvent::SnapshotWanted(_, to) => {
@@ -96,7 +96,7 @@ impl StateEvent {
             | StateEvent::Damaged(shard, _)
             | StateEvent::RepairWanted(shard, _)
             | StateEvent::Replayed(shard, ..)
-            | StateEvent::Rationed(shard, _)
+            | StateEvent::ClaimRequired(shard, _)
             | StateEvent::SnapshotAccepted(shard, _)
             | StateEvent::Released(shard)
             | StateEvent::MembershipChanged(shard, ..) => *shard,

@@ -341,10 +341,10 @@ impl Shard {
         self.lead(|b, on, env| b.coordinate(on, env, &limits, work)).unwrap().reply
     }
 
-    pub fn tend(&mut self, ms: u64) -> Maintained {
+    pub fn maintain(&mut self, ms: u64) -> Maintained {
         let watched = Watched { elapsed: Duration::from_millis(ms), leads: true, written: 0 };
         let limits = self.limits;
-        self.lead(|b, on, env| b.tend(on, env, &limits, watched)).unwrap()
+        self.lead(|b, on, env| b.maintain(on, env, &limits, watched)).unwrap()
     }
 
     pub fn revision(&mut self) -> i64 {

@@ -4,16 +4,12 @@
 use super::keyspace::Keyspace;
 use super::{Limits, compaction, lease};
 use crate::ctx::Ctx;
-use crate::env::Env;
-use crate::proposal::{LeaderContext, ProposalBuilder};
 use crate::records::coordination::{Head, NOTES_KEY, Note};
 use crate::reply::{Outcome, Stop};
 use crate::staging::Staging;
 use bytes::Bytes;
-use command::Reply;
 use etcd::etcdserverpb::CompactionRequest;
 use std::time::Duration;
-use storage::EngineError;
 
 /// About how many records one step of compaction deletes without concurrent writes.
 const COLLECTED_MIN: usize = 2_000;
@@ -70,29 +66,13 @@ impl History {
     }
 }
 
-impl ProposalBuilder {
-    /// Takes one step of background work.
-    ///
-    /// # Errors
-    /// When the engine cannot read.
-    pub fn tend(
-        &mut self,
-        on: &mut LeaderContext<'_>,
-        env: Env,
-        limits: &Limits,
-        watched: Watched,
-    ) -> Result<Maintained, EngineError> {
-        let mut tended = Maintained::default();
-        self.run(on, env, |ctx| {
-            tended.doubt = expire_leases(ctx, watched)?;
-            auto_compact(ctx, limits)?;
-            // Twice the write rate, so that deletion outpaces new history.
-            let budget = (COLLECTED_MIN + 2 * watched.written).min(COLLECTED_MAX);
-            tended.more = compaction::collect(ctx.staging()?, budget)?;
-            Ok(Reply::Null)
-        })?;
-        Ok(tended)
-    }
+/// Takes one step of background work.
+pub(super) fn step(ctx: &mut Ctx<'_>, limits: &Limits, watched: Watched) -> Outcome<Maintained> {
+    let doubt = expire_leases(ctx, watched)?;
+    auto_compact(ctx, limits)?;
+    // Twice the write rate, so that deletion outpaces new history.
+    let budget = (COLLECTED_MIN + 2 * watched.written).min(COLLECTED_MAX);
+    Ok(Maintained { doubt, more: compaction::collect(ctx.staging()?, budget)? })
 }
 
 /// Revokes expired leases, as far as they fit one entry. Returns whether unconfirmed leadership prevented that.

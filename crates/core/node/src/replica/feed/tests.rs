@@ -1,0 +1,44 @@
+
+use super::*;
+use crate::replica::testing::{Bench, SHARD};
+use command::SlotRange;
+
+const PEER: ShardId = ShardId(9);
+
+#[test]
+fn a_pull_lingers_and_is_then_answered_with_applied_writes() {
+    let (mut bench, mut feed, site) = (Bench::new(SHARD), Feed::default(), 1);
+    let member = |site, peer| Membership {
+        site,
+        version: 1,
+        peers: [peer].into(),
+        slots: SlotRange::ALL.into(),
+        allows_conditions: false,
+        is_read_only: false,
+    };
+    let mut asker = Bench::new(SHARD);
+    for (bench, membership) in [(&mut bench, member(site, 2)), (&mut asker, member(2, site))] {
+        bench.run(|proposer, cx| {
+            let env = cx.env();
+            proposer.build(cx, |builder, on| builder.adopt_sites(on, env, &membership)).unwrap();
+            while proposer.build(cx, |builder, on| builder.sweep_cells(on, env, PAGE_CELLS)).unwrap() {}
+        });
+        bench.commit();
+    }
+    bench.execute("SET k v");
+    let pull = asker.run(|proposer, cx| {
+        let env = cx.env();
+        proposer.build(cx, |builder, on| builder.pulls(on, env, site, SlotRange::ALL)).unwrap().pop()
+    });
+    feed.receive(&Envelope { from: PEER.0, id: 5, pull, ..Envelope::default() }.encode_to_vec().into(), bench.now);
+
+    bench.run(|proposer, cx| feed.step(None, proposer, cx)).unwrap();
+    assert_eq!(bench.sent(), []);
+    bench.now = bench.now + LINGER;
+    bench.run(|proposer, cx| feed.step(None, proposer, cx)).unwrap();
+    let sent = bench.sent();
+    let [(PEER, Control::Site(SiteMessage(encoded)))] = &sent[..] else { panic!("{sent:?}") };
+    let answer = Envelope::decode(encoded.clone()).unwrap();
+    assert_eq!((answer.id, answer.is_last, answer.page.unwrap().keys.len()), (5, true, 1));
+    assert!(feed.held.is_empty());
+}
