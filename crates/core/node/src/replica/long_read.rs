@@ -1,5 +1,5 @@
-//! Long reads that reach the worker, because they follow their connection's writes or there is no lease. The worker
-//! takes a snapshot at their place in the order, and another thread runs them.
+//! Long reads that reach the worker, because they follow their connection's writes, there is no lease, they keep missing the caches, or
+//! their reply lacks memory. The worker takes a snapshot at their place in the order, and another thread runs them.
 //!
 //! Invariant: the snapshot holds everything evaluated before the read and nothing evaluated after it, and this replica is known to have
 //! led after the read arrived. Until both hold, the shard evaluates nothing, which takes one commit or one read barrier.

@@ -18,8 +18,8 @@
 //! | `check`, `tails` | every replica | Comparing replicas; waiting for etcd events |
 //!
 //! A machine owns its state, and never sees the [`ReplicaMachine`] or the [`Leader`]. It reads and sends through a [`Context`], and
-//! proposes through the [`Proposer`] if it is given one. [`route`] decides which machine gets a control message, and [`WaitReason`]
-//! lists why a task may wait.
+//! proposes through the [`Proposer`] if it is given one. Transactions also return tasks to the [`Queue`]. [`route`] decides which
+//! machine gets a control message, and [`WaitReason`] lists why a task may wait to be evaluated.
 //!
 //! Invariant: while committed entries are deferred, the replica is offloaded, so no later entry overtakes them.
 

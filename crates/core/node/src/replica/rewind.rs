@@ -4,7 +4,8 @@
 //! the remaining keys live longer by the size of the step, as in Redis. That would block short locks for days. So the
 //! leader remembers the keys that were about to expire, and deletes them when they would have.
 //!
-//! Invariant: the earlier time is proposed only when no lock is held, no other entry is pending, and no expired key is left.
+//! Invariant: the earlier time is proposed only when no lock is held, and no entry but the rewind's last sweep is pending.
+//! A Redis shard that is not a site then has no expired key left.
 
 use super::{Context, Proposer, Step, feed};
 use crate::worker::entry::Stamp;

@@ -29,7 +29,8 @@ impl<R: Clone> ReplicaMachine<R> {
     /// Why tasks wait, if any do.
     fn wait_reason(&self) -> Option<WaitReason> {
         let Some(leader) = self.role.leader() else {
-            return (!self.queue.is_empty()).then_some(WaitReason::NotLeading);
+            let reason = if self.queue.front().is_some() { WaitReason::NotLeading } else { WaitReason::Disk };
+            return (!self.queue.is_empty()).then_some(reason);
         };
         let is_locked = leader.transactions.tasks().next().is_some();
         if self.queue.is_empty() && !is_locked {

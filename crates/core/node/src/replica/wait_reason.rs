@@ -2,10 +2,10 @@
 
 use std::fmt;
 
-/// Every reason for a task to wait, in the order in which they are reported.
+/// Every reason for a task to wait before its evaluation, in the order in which they are reported.
 ///
-/// The reasons up to `Flush` stop all evaluation on a leader, and `Leader::wait_reasons` has their conditions. The others delay
-/// single sessions.
+/// The reasons up to `Flush` stop all evaluation on a leader, and `Leader::wait_reasons` has their conditions. `Disk` and `Lock`
+/// delay single sessions, `Offload` the tasks behind one, and `NotLeading` a follower's queue.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum WaitReason {
     /// The replica's data is damaged.

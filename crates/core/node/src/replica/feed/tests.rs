@@ -1,4 +1,3 @@
-
 use super::*;
 use crate::replica::testing::{Bench, SHARD};
 use command::SlotRange;

@@ -1,8 +1,9 @@
-//! All that only a leader has. It is created at an election, and dropped with the term.
+//! All that only a leader has: one value, created at an election and dropped with the term. Only a [`Follower`] outlives it.
 //!
 //! An *epoch* is a part of a term in which evaluation builds on one overlay. A refused proposal or a change of slots ends it.
 //!
-//! Invariant: nothing is evaluated or proposed while a [`WaitReason`] applies, except by the machine that is the reason.
+//! Invariant: no task is evaluated while `wait_reasons` is not empty. The open entry is still proposed then, and splits, merges
+//! and rewinds check the reasons themselves.
 
 mod blocking;
 mod control;

@@ -1,4 +1,4 @@
-//! Transactions across the shards of a `single` namespace: two-phase locking and two-phase commit between their leaders.
+//! Transactions across the shards of a `single` namespace (`Layout::Colocated`): two-phase locking and two-phase commit between their leaders.
 //!
 //! ```text
 //!   coordinator                                        participant
@@ -11,15 +11,15 @@
 //!     its log: deletes the commit record ◀── Installed
 //! ```
 //!
-//! The coordinator is a participant too, and sends to itself, but needs no prepare record. Without changes nothing is logged: a vote
-//! then confirms the locks and releases them. Messages may be lost, repeated or reordered.
+//! The coordinator is a participant too, and sends to itself, but needs no prepare record. Without changes nothing is logged, unless
+//! the attempt has read unapplied writes or needs proof of the time: a vote then confirms the locks and releases them. Messages may be lost, repeated or reordered.
 //!
 //! Invariants:
 //! - A transaction has committed if and only if its decision entry has. Whoever has proposed that entry never sends `Abort`.
 //! - Each lock is held without a gap from its grant to the decision.
 //! - An attempt waits at a shard only while it holds nothing there or at higher slots, so there is no deadlock.
 //! - A commit record outlives the prepare records of its transaction. No slot leaves a shard that has a prepare record.
-//! - All state in memory belongs to one epoch of one leader.
+//! - All state in memory but the outbox belongs to one epoch of one leader.
 
 mod admission;
 mod attempt;

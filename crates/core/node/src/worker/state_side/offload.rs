@@ -13,7 +13,7 @@
 
 use super::{StateSide, fence};
 use crate::io::{StateInput, StateOutput, Task};
-use crate::replica::{Execution, ReplicaMachine, Round, Step, WAITING_MAX};
+use crate::replica::{Execution, ReplicaMachine, Round, Step, WAITING_MAX, WaitReason};
 use crate::script_delay::LONG_SCRIPT;
 use crate::shared::ShardHandle;
 use cluster::{Layout, PeerMessage};
@@ -175,6 +175,7 @@ impl<R: Clone> Offloads<R> {
             *due = now + LONG_SCRIPT;
             // A node forwards its resends to itself.
             handle.note_running_script(now);
+            handle.set_wait_reason(Some(WaitReason::Offload));
             let Some(map) = handle.map() else { continue };
             let peers = map.nodes.keys().map(|id| NodeId(*id)).filter(|node| *node != own);
             out.extend(peers.map(|peer| StateOutput::Send(peer, PeerMessage::ScriptRunning { shard: handle.id })));
