@@ -1,184 +1,92 @@
-"""Nothing of a fork's discarded side enters the kept one, and the commands that recover its data work as printed."""
-
-import json
-import re
-import shlex
-import shutil
-import subprocess
+"""A cluster and its copy reach one archive, and no restore mixes their histories."""
 
 import pytest
 
-from .gateways import GATEWAYS, Cluster
-from .harness import proc
+from .harness import copies
+from .harness.contents import connect
+from .harness.copies import FAILED, REFUSED, SETTINGS, await_alert, restored, run, snapshot, wait, write
 from .harness.nodes import Nodes
-from .harness.resp import Connection, ReplyError, ask
-from .harness.restores import succeeds
-from .joining import make_token
+from .harness.restores import polder
+from .harness.schedules import job
+from .harness.standby import Follower
 
 
 @pytest.fixture
-def system():
-    with Nodes({"namespaces.cluster.shards": 1}).start() as started:
-        yield started
+def original():
+    with Nodes(SETTINGS, nodes=1).start() as nodes:
+        yield nodes
 
 
-def call(system, index, namespace, *words):
-    with Connection(system.nodes[index].redis) as connection:
-        connection.call("AUTH", f"{namespace}/default", "any")
-        return connection.call(*words)
+@pytest.fixture
+def copy():
+    with Nodes(SETTINGS, nodes=1) as nodes:
+        yield nodes
 
 
-def create(system, index, name, replicas):
-    """Creates a namespace whose one key is its name."""
-    succeeds(system.nodes[index], "namespace", "create", name, "--layout", "single", "--replicas", replicas)
-    call(system, index, name, "SET", name, 1)
+def test_three_nodes_return_after_their_copy_has_written(tmp_path):
+    copies.check_original_returns(tmp_path, nodes=3)
 
 
-def create_alone(system, name):
-    """The same with one replica. Returns the index of its node, and those of the others."""
-    create(system, 0, name, 1)
-    (shard,) = system.shards(name)
-    (holder,) = shard["replicas"]
-    return holder - 1, [index for index in range(3) if index != holder - 1]
+def test_a_new_cluster_and_a_standby_are_asked_which_history(original, copy, tmp_path):
+    archive = ("--from", tmp_path)
+    run(original, "backup", "schedule", "--to", tmp_path, "--interval", "1s")
+    shared = write(original, "shared")
+    with Nodes(SETTINGS, nodes=1).start() as standby:
+        with Follower(standby, *archive) as follower:
+            follower.catch_up()
+            original.stop()
+            snapshot(original, copy)
+            copy.start()
+            write(copy, "s")
+            follower.catch_up()
+            original.start()
+            ours = write(original, "p")
+            assert follower.exit_code() == REFUSED
+        history = job(original)["history"]
+        code, listed = polder(original.nodes[0], "backup", "list")
+        assert (code, [one["id"] for one in listed["histories"]]) == (FAILED, ["first", history])
+        commands = [("restore", "--follow"), ("restore", "--promote"), ("restore", "--dry-run"), ("drill",)]
+        for words in [*commands, ("restore", "--history", "0000002a")]:
+            code, output = polder(standby.nodes[0], "backup", *words, *archive)
+            assert code == REFUSED, output
+            assert all(text in output["error"]["message"] for text in ("history first", history, "--history"))
+        run(standby, "backup", "restore", "--promote", *archive, "--history", history)
+        assert set(connect(standby.nodes[0]).keys()) == shared | ours
+    assert run(original, "backup", "drill")["passed"]
 
 
-def stored(directory, name):
-    return json.loads((directory / name).read_text())
+def test_a_copy_of_a_running_cluster_destroys_no_subject_key(original, copy, tmp_path):
+    archive, keys = tmp_path / "backups", ("--subject-keys", tmp_path / "keys")
+    run(original, "privacy", "rule", "add", "default", "user:{subject}:*")
+    run(original, "backup", "schedule", "--to", archive, "--interval", "1s", *keys)
+    shared = write(original, "user:ann:")
+    snapshot(original, copy)
+    ours = write(original, "p")
+    copy.start()
+    theirs = write(copy, "s", count=20)
+    for system in (original, copy):
+        await_alert(system)
+    assert (job(original)["history"], job(original)["gap"]) == ("first", None)
+    assert restored(copy, archive, "latest", *keys) == shared | theirs
+
+    run(copy, "backup", "dismiss-fork")
+    run(copy, "privacy", "erase", "ann", "--no-wait")
+    wait("the erasure to wait", lambda: "same subject keys" in str(run(copy, "privacy", "erasures")))
+    assert restored(original, archive, "latest", *keys) == shared | ours
 
 
-def namespaces(directory):
-    return {record["name"] for record in stored(directory, "map.json")["namespaces"].values()}
-
-
-def wait_witnessed(system, witness, copies):
-    """Writes until a witness has saved votes of the nodes that their copies lack."""
-    positions = {index: stored(copy, "lineage.json")["own"]["lineage"]["head"]["position"] for index, copy in copies}
-
-    def has_seen():
-        ask(system.nodes[witness].redis, "INCR", "traffic")
-        seen = stored(system.data_of(witness), "lineage.json")["seen"]
-        return all(seen[str(index + 1)][-1]["voted_strong"] > position + 1 for index, position in positions.items())
-
-    proc.wait_for("later votes", has_seen)
-
-
-def wait_serves(system, index):
-    def serves():
-        status = system.status(index)
-        return status and all(shard["leader"] for shard in status["shards"] if len(shard["replicas"]) > 1)
-
-    proc.wait_for(f"node {index + 1} to serve", serves)
-
-
-def fork(system, prepare=lambda others: None):
-    """Leaves the holder of `early` stopped, and its peers running from old copies. Each side has created a namespace."""
-    holder, others = create_alone(system, "early")
-    prepare(others)
-    succeeds(system.nodes[holder], "cluster", "pause")
-    maps = lambda: [stored(system.data_of(index), "map.json") for index in range(3)]
-    proc.wait_for("all nodes to have the map", lambda: all(each.get("placement_paused") for each in maps()))
-    system.kill_nodes(others)
-    copies = [(index, shutil.copytree(system.data_of(index), system.folder(index) / "copy")) for index in others]
-    for index in others:
-        system.start_node(index)
-    system.wait_ready()
-    for name in ("discarded", "discarded-too"):
-        create(system, holder, name, 3)
-    ask(system.nodes[holder].redis, "ACL", "SETUSER", "stranger", "on", ">secret")
-    call(system, holder, "early", "SET", "late", 1)
-    wait_witnessed(system, holder, copies)
-    system.kill_nodes(range(3))
-    for index, copy in copies:
-        shutil.rmtree(system.data_of(index))
-        shutil.copytree(copy, system.data_of(index))
-        system.start_node(index)
-    for index in others:
-        wait_serves(system, index)
-    create(system, others[0], "kept", 3)
-    wait_witnessed(system, others[0], copies[1:])
-    wait_witnessed(system, others[1], copies[:1])
-    return holder, others
-
-
-def test_a_node_changes_sides_with_nothing_but_its_shard_from_before_the_fork(system):
-    holder, others = fork(system)
-    system.settings["join.accept_rollback"] = "true"
-    system.start_node(holder)
-    system.wait_ready()
-    folder = system.data_of(holder) / "set-aside-1"
-    assert {"early", "discarded"} <= namespaces(folder)
-    (said,) = [line for line in system.log(holder).splitlines() if "data-directory-set-aside" in line]
-    assert "discarded-too" in said and "polder data clone" in said
-
-    # This namespace gets the numbers of the discarded side's second one.
-    create(system, holder, "later", 3)
-    del system.settings["join.accept_rollback"]
-    system.stop_node(holder)
-    system.start_node(holder)
-    system.wait_ready()
-    for index in (holder, *others):
-        keys = {name: sorted(call(system, index, name, "KEYS", "*")) for name in ("early", "kept", "later")}
-        assert keys == {"early": [b"early", b"late"], "kept": [b"kept"], "later": [b"later"]}
-        assert not {"discarded", "discarded-too"} & namespaces(system.data_of(index))
-        with pytest.raises(ReplyError, match="WRONGPASS"):
-            ask(system.nodes[index].redis, "AUTH", "stranger", "secret")
-
-    rescue = shutil.copytree(folder, system.folder(holder) / "rescue")
-    clone = [*system.command, "data", "clone", "--data-dir", str(rescue), "--allow-missing"]
-    subprocess.run(clone, check=True, capture_output=True, stdin=subprocess.DEVNULL)
-    assert "discarded" in namespaces(rescue)
-
-
-def test_a_running_gateway_carries_no_map_into_old_copies():
-    gateway = GATEWAYS[0]
-    with Cluster(dict.fromkeys(range(3), "all"), founders=3).start() as system:
-
-        def add_gateway(others):
-            system.token = make_token(system, others[0], "--gateways")
-            system.add_gateway(gateway, f"join.address=127.0.0.1:{system.nodes[others[0]].peer}")
-
-        _, others = fork(system, add_gateway)
-
-        def serves_the_copies():
-            return "kept" in {shard["namespace"] for shard in (system.status(gateway) or {}).get("shards", [])}
-
-        proc.wait_for("the gateway to join anew", serves_the_copies)
-        assert "another history" in system.log(gateway)
-        for index in others:
-            assert not {"discarded", "discarded-too"} & namespaces(system.data_of(index))
-
-
-def test_a_fork_stays_in_the_status_while_the_other_side_is_down(system):
-    holder, others = fork(system)
-    system.start_node(holder)
-
-    def link_errors():
-        return [node["link_error"] or "" for node in (system.status(holder) or {}).get("nodes", [])]
-
-    def wait_names_fork(*words):
-        proc.wait_for("the fork", lambda: any(all(word in error for word in words) for error in link_errors()))
-
-    # A node that starts among the copies is not refused, because its own directory is current.
-    wait_names_fork("history has forked")
-    system.kill_nodes(others)
-    wait_names_fork("history has forked", "Connection refused")
-    proc.wait_for("the ledger", lambda: stored(system.data_of(holder), "lineage.json").get("forked"))
-    system.kill_node(holder)
-    system.start_node(holder)
-    wait_names_fork("history has forked", "Connection refused")
-
-
-@pytest.mark.parametrize("job", ["create", "schedule"])
-def test_the_restore_commands_of_a_recovery_work_as_printed(system, tmp_path, job):
-    holder, others = create_alone(system, "lone")
-    survivor, lost = others[0], [holder, others[1]]
-    succeeds(system.nodes[survivor], "backup", job, "--to", tmp_path)
-    system.kill_nodes(lost)
-    proc.wait_for("the loss", lambda: sum(node["alive"] for node in system.status(survivor)["nodes"]) == 1)
-    assert "cluster replicas" not in system.admin(survivor, "status")[1]
-    code, said = system.admin(survivor, "cluster", "recover", *(str(index + 1) for index in lost), "--accept-data-loss")
-    assert code == 0, said
-    (command,) = re.findall(r"`polder (backup restore [^`]+)`", said)
-    code, said = system.admin(survivor, *shlex.split(command))
-    assert code == 0, said
-    assert call(system, survivor, "lone", "KEYS", "*") == [b"lone"]
+def test_a_reverted_cluster_names_the_cause_and_keeps_both_histories(original, copy, tmp_path):
+    run(original, "backup", "schedule", "--to", tmp_path, "--interval", "1s")
+    shared = write(original, "shared")
+    shared_ms = job(original)["restorable_until_ms"]
+    snapshot(original, copy)
+    lost = write(original, "lost")
+    original.kill_everything()
+    reverted = copy.start()
+    later = write(reverted, "later")
+    assert "reverted to a snapshot" in job(reverted)["gap"]
+    assert "disks" not in job(reverted)["gap"]
+    await_alert(reverted)
+    assert restored(reverted, tmp_path, "latest") == shared | later
+    assert restored(reverted, tmp_path, "earlier", "--at", shared_ms) == shared
+    assert restored(reverted, tmp_path, "lost", "--history", "first") == shared | lost

@@ -239,6 +239,10 @@ pub fn binary() -> Outcome {
 /// A copy of the workspace in which the core may be broken; its builds are kept between runs.
 fn copy() -> Outcome<PathBuf> {
     let tree = root().join("target/mutants/tree");
+    // Files of an earlier copy may have been moved or deleted since.
+    if tree.exists() {
+        fs::remove_dir_all(&tree).map_err(|e| format!("{}: {e}", tree.display()))?;
+    }
     fs::create_dir_all(&tree).map_err(|e| format!("{}: {e}", tree.display()))?;
     for name in COPIED {
         let from = root().join(name);

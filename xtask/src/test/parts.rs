@@ -157,7 +157,7 @@ pub const PARTS: &[Part] = &[
     gate("encryption", Py("encryption"), &[Etcd, Binary], "no marker in an encrypted node's files; rotation; wrong keys"),
     gate("replacing", Cases("test_replacing.py"), &[Binary], "the manual's steps for replacing a disk or a machine; the names in a joining node's certificate"),
     gate("directories", Cases("test_directories.py"), &[Binary], "nodes start from empty, old and replaced data directories, and lose no write"),
-    gate("forks", Cases("test_forks.py"), &[Binary], "nothing of a fork's discarded side enters the kept one; the restore commands that a recovery prints"),
+    gate("fork-sides", Cases("test_fork_sides.py"), &[Binary], "nothing of a fork's discarded side enters the kept one; the restore commands that a recovery prints"),
     gate("clones", Cases("test_clones.py"), &[Binary], "a clone has the original's data, and not its archive, receivers or nodes"),
     gate("upkeep", Cases("test_upkeep.py"), &[Binary], "the manual's steps for replacing a node, a master key and certificates"),
     gate("gateways", Py("gateways"), &[Etcd, Binary], "gateways killed and added under load; storage and control nodes"),

@@ -32,7 +32,7 @@ fn a_pull_lingers_and_is_then_answered_with_applied_writes() {
     feed.receive(&Envelope { from: PEER.0, id: 5, pull, ..Envelope::default() }.encode_to_vec().into(), bench.now);
 
     bench.run(|proposer, cx| feed.step(None, proposer, cx)).unwrap();
-    assert_eq!(bench.sent(), []);
+    assert!(bench.sent().iter().all(|(to, _)| *to != PEER), "only the leader's own pulls leave at once");
     bench.now = bench.now + LINGER;
     bench.run(|proposer, cx| feed.step(None, proposer, cx)).unwrap();
     let sent = bench.sent();
