@@ -1193,6 +1193,7 @@ declare namespace Api {
     site?: string | null;
     slots: number[];
     term: number;
+    waits_for?: string | null;
   }
   interface Silence {
     by: string;
