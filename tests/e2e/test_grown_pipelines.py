@@ -143,6 +143,28 @@ def test_a_job_wakes_few_workers_and_a_burst_wakes_all(system, client):
         worker.close()
 
 
+def wait_until_blocked(client, count):
+    line = b"blocked_clients:%d\r" % count
+    proc.wait_for(f"{count} blocked clients", lambda: line in client.call("INFO", "clients"))
+
+
+def test_waiters_of_all_shards_and_nodes_are_served_by_arrival_and_before_later_pops(system, client):
+    queue, *others = (tag_for(*system.shards("default")[shard]["slots"], "turns") for shard in range(4))
+    first_keys = [others[0], others[0], queue, others[1], others[2], others[0], queue, queue, others[1], others[0]]
+    waiters = [Connection(system.nodes[number % system.count].redis) for number in range(len(first_keys))]
+    for number, (waiter, first) in enumerate(zip(waiters, first_keys, strict=True)):
+        waiter.send(encode("BLPOP", first, queue, 0))
+        wait_until_blocked(client, number + 1)
+        # A client counts as blocked before its command has reached a leader.
+        client.call("DEL", first, queue)
+    for number in range(4):
+        assert client.pipeline([("RPUSH", queue, number), ("LPOP", queue)]) == [1, None]
+    client.call("RPUSH", queue, *range(4, len(waiters)))
+    assert [int(waiter.read()[1]) for waiter in waiters] == list(range(len(waiters)))
+    for waiter in waiters:
+        waiter.close()
+
+
 def test_blocked_clients_run_nothing_and_outlive_the_leader_of_their_key(system, client):
     coordinator = system.wait_leader()
     other = next(shard for shard in range(SHARDS) if system.wait_leader(shard=shard) != coordinator)

@@ -4,7 +4,7 @@ use command::{Scope, Slot, SlotRange};
 use std::sync::atomic::{AtomicU16, AtomicU64, Ordering::Relaxed};
 
 /// One request in this many is sampled.
-const ONE_IN: u64 = 64;
+pub(crate) const ONE_IN: u64 = 64;
 /// The number of slots kept: enough to find their median within a few percent.
 const SAMPLES: usize = 512;
 

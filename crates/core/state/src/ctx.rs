@@ -315,8 +315,9 @@ impl Ctx<'_> {
         self.open_value(name, value)
     }
 
+    /// Like `open`, for a record that was just read.
     #[inline(always)]
-    fn open_value(&mut self, name: &Name, value: Option<Bytes>) -> Outcome<Option<Record>> {
+    pub(crate) fn open_value(&mut self, name: &Name, value: Option<Bytes>) -> Outcome<Option<Record>> {
         let Some(value) = value else { return Ok(None) };
         let record = Record::of(value)?;
         if !record.expired(self.env.now_ms) {

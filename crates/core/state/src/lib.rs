@@ -92,5 +92,5 @@ pub use scripting::{NO_SCRIPT, ScriptLimits, ScriptServer, Scripts};
 pub use stats::{DataStats, DatabaseStats, ExpiryCount, KeyCounters};
 pub use streams::{Backlog, backlogs, stream_written};
 pub use sweep::{Collected, Deadline, Expired};
-pub use wait::Wait;
+pub use wait::{Content, Wait};
 pub use watches::{ForeignWatches, Outcome as WatchOutcome, TooManyWatched, Watches};

@@ -12,13 +12,13 @@ use crate::env::Env;
 use crate::eviction;
 use crate::notifications::Notice;
 use crate::overlay::Overlay;
-use crate::records::{Flags, Record, Type};
+use crate::records::{Flags, Record};
 use crate::reply::Stop;
 use crate::scripting::Scripts;
 use crate::sites;
 use crate::staging::{Draft, Staging};
 use crate::touched::Touched;
-use crate::wait::Wait;
+use crate::wait::{Content, Wait};
 use crate::watches::Watches;
 use bytes::Bytes;
 use command::{ChangedKeys, Command, Fault, Flag, Reply, SessionId};
@@ -189,18 +189,23 @@ impl ProposalBuilder {
         Ok(evaluated)
     }
 
-    /// The type of a key's value, including proposed effects.
+    /// What a key holds, including proposed effects.
     ///
     /// # Errors
     /// As `evaluate`.
-    pub fn kind_of(&mut self, on: &mut LeaderContext<'_>, env: Env, key: &[u8]) -> Result<Option<Type>, EngineError> {
-        let mut kind = None;
+    pub fn content_of(
+        &mut self,
+        on: &mut LeaderContext<'_>,
+        env: Env,
+        key: &[u8],
+    ) -> Result<Option<Content>, EngineError> {
+        let mut content = None;
         self.run(on, env, |ctx| {
             let name = ctx.name(key)?;
-            kind = ctx.read_uncounted(&name)?.map(|record| record.head.kind);
+            content = ctx.read_uncounted(&name)?.map(|record| Content::of(&name, &record)).transpose()?;
             Ok(Reply::Null)
         })?;
-        Ok(kind)
+        Ok(content)
     }
 
     /// Registers a connection's watch on `keys`. The reply must wait for `observed`: a later read must not see an older

@@ -2,8 +2,9 @@
 
 use crate::ctx::Ctx;
 use crate::parse::float;
-use crate::records::Type;
+use crate::records::{Name, Record, Type};
 use crate::reply::{Outcome, fail};
+use crate::{lists, zsets};
 use bytes::Bytes;
 use command::Command;
 use std::time::Duration;
@@ -29,6 +30,26 @@ impl Wait {
     /// A wait for a value of `kind` under any of `keys`.
     pub(crate) fn for_any(keys: &[Bytes], kind: Type, timeout: Option<Duration>) -> Wait {
         Wait { keys: keys.to_vec(), kind, ends_without_key: false, due_ms: None, timeout, again: None }
+    }
+}
+
+/// What a key holds, as far as its waiters care.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Content {
+    /// Its type.
+    pub kind: Type,
+    /// How many elements can be popped, if it is a list or a sorted set.
+    pub elements: Option<u64>,
+}
+
+impl Content {
+    pub(crate) fn of(name: &Name, record: &Record) -> Outcome<Content> {
+        let elements = match record.head.kind {
+            Type::List => Some(lists::len(name, record)?),
+            Type::SortedSet => Some(zsets::len(name, record)?),
+            _ => None,
+        };
+        Ok(Content { kind: record.head.kind, elements })
     }
 }
 

@@ -29,9 +29,13 @@ pub struct Watches {
 /// The keys that a transaction's run has written, for the watches on their shards.
 #[derive(Debug, Default)]
 struct Recorded {
-    keys: BTreeSet<Key>,
     order: Vec<Key>,
+    /// Those of `order` behind the first `REPEATABLE_KEYS`.
+    keys: BTreeSet<Key>,
 }
+
+/// So many recorded keys may repeat, which spares most runs the search for duplicates.
+const REPEATABLE_KEYS: usize = 4_096;
 
 /// A session's watches on the other shards of its namespace.
 #[derive(Clone, Debug, Default)]
@@ -104,8 +108,8 @@ impl Watches {
         }
     }
 
-    pub(crate) fn take_recorded(&mut self) -> BTreeSet<Key> {
-        self.recorded.take().unwrap_or_default().keys
+    pub(crate) fn take_recorded(&mut self) -> Vec<Key> {
+        self.recorded.take().unwrap_or_default().order
     }
 
     /// Drops all watches: the next EXEC of every session that watched is `Unknown` and aborts.
@@ -240,7 +244,10 @@ impl Watches {
 
     fn mark(&mut self, db: u16, key: &[u8], is_expiry: bool) {
         if let Some(Recorded { keys, order }) = self.recorded.as_deref_mut() {
-            order.extend(Some(Key::new(db, key)).filter(|key| keys.insert(key.clone())));
+            let key = Key::new(db, key);
+            if order.len() < REPEATABLE_KEYS || keys.insert(key.clone()) {
+                order.push(key);
+            }
         }
         let Some(watchers) = self.keys.get(&db).and_then(|keys| keys.get(key)) else { return };
         let watched_key = (db, Bytes::copy_from_slice(key));

@@ -50,7 +50,7 @@ impl<R> Follower<R> {
             open.append(&mut queue.parked_sessions());
             queue.take(|task| !open.contains(&task.request.session)).into_iter().for_each(|task| cx.bounce(task));
         }
-        self.outbox.flush(cx);
+        self.outbox.flush(0, cx);
     }
 }
 

@@ -12,7 +12,7 @@ use crate::reply::Outcome;
 use bytes::Bytes;
 use command::{Command, SessionId};
 use prost::Message;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::Range;
 use stdx::NodeId;
 use storage::{Batch, EngineError, Op};
@@ -88,7 +88,7 @@ impl Changes {
 /// The changes by the first slot of their shard, and the transfers that they need. `own` is the coordinator's, which caches the scripts.
 pub(super) fn divide(
     batch: Batch,
-    touched: BTreeSet<Key>,
+    touched: Vec<Key>,
     fetched: &Fetched,
     own: u16,
     keyspaces: &Keyspaces,
@@ -105,8 +105,11 @@ pub(super) fn divide(
     let empty = Changes { first_version: versions.start, next_version: versions.end, ..Changes::default() };
     let mut change =
         |shard: u16, change: &dyn Fn(&mut Changes)| change(divided.entry(shard).or_insert_with(|| empty.clone()));
-    let name = |key: &Key| Bytes::copy_from_slice(Name::new(key.db(), key.db().into(), &key.name).record());
-    let mut touched = BTreeMap::from_iter(touched.into_iter().map(|key| (name(&key), key)));
+    let without_record = |key: Key| {
+        let name = Name::new(key.db(), keyspaces.get(key.db()), &key.name);
+        (!records.contains_key(name.record())).then(|| (Bytes::copy_from_slice(name.record()), key))
+    };
+    let touched = BTreeMap::from_iter(touched.into_iter().filter_map(without_record));
     for (key, value) in records {
         let is = |kind: Kind| key[0] == kind as u8;
         let as_it_is = |changes: &mut Changes| changes.entries.push(Entry { key: key.clone(), value: value.clone() });
@@ -123,9 +126,10 @@ pub(super) fn divide(
         } else if is(Kind::Meta) || is(Kind::Sub) || is(Kind::Garbage) {
             let Some(db) = database_of(&key) else { continue };
             let shard = fetched.shard_of(&key).expect("a run changes only keys that it has locked");
-            let entry = Entry { key: in_keyspace(&key, db.into()), value };
-            touched.remove(&entry.key);
-            change(shard.slots.start, &|changes| changes.entries.push(entry.clone()));
+            let key = if keyspace_of_record(&key) == Some(db.into()) { key } else { in_keyspace(&key, db.into()) };
+            change(shard.slots.start, &|changes| {
+                changes.entries.push(Entry { key: key.clone(), value: value.clone() })
+            });
         }
     }
     for (record, key) in touched {

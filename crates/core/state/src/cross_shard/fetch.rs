@@ -165,12 +165,18 @@ impl Records {
 
     fn read_key(&mut self, ctx: &mut Ctx<'_>, key: &Key, has_value: bool) -> Outcome<()> {
         let name = ctx.name_in(key.db(), &key.name)?;
-        if let Some(record) = ctx.open(&name)?
-            && record.head.due_ms().is_some_and(|due_ms| ctx.env.now_ms > due_ms)
-        {
-            hashes::remove_expired_fields(ctx, name.clone(), record, usize::MAX)?;
-        }
         let mut value = ctx.get(name.record())?;
+        let is_changed = match ctx.open_value(&name, value.clone())? {
+            Some(record) if record.head.due_ms().is_some_and(|due_ms| ctx.env.now_ms > due_ms) => {
+                hashes::remove_expired_fields(ctx, name.clone(), record, usize::MAX)?;
+                true
+            }
+            Some(_) => false,
+            None => value.is_some(),
+        };
+        if is_changed {
+            value = ctx.get(name.record())?;
+        }
         if let Some(value) = &mut value {
             let record = Record::decode(value)?;
             self.due_ms = self.due_ms.into_iter().chain(record.head.due_ms()).min();

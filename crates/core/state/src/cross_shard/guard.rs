@@ -53,7 +53,9 @@ pub(super) fn conflict() -> EngineError {
 pub(crate) fn check_key(ctx: &Ctx<'_>, name: &Name) -> Result<(), EngineError> {
     let Access::Write(staging) = &ctx.access else { return Ok(()) };
     let locks = &staging.overlay.locks;
-    let is_barred = |writes| !ctx.env.slots.contains(Slot(name.slot())) || locks.blocks(name, writes);
+    let is_barred = |writes| {
+        !ctx.env.slots.contains(Slot(name.slot())) || locks.blocks(name, writes) || (writes && locks.has_reserved(name))
+    };
     if locks.guard.is_some_and(is_barred) { Err(conflict()) } else { Ok(()) }
 }
 
@@ -85,7 +87,7 @@ pub(crate) fn run_command(ctx: &mut Ctx<'_>, row: &Row, command: &Command) -> Ou
 }
 
 impl ProposalBuilder {
-    /// Makes the next evaluation stop at a key of another shard, a locked one, or library variables that are lent.
+    /// Makes the next evaluation stop at a key of another shard, a locked or reserved one, or library variables that are lent.
     pub fn begin_guard(&mut self, on: &mut LeaderContext<'_>, writes: bool) {
         self.staging(on).save();
         on.overlay.locks.guard = Some(writes);

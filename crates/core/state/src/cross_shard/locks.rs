@@ -6,6 +6,7 @@ use bytes::Bytes;
 use command::{Command, KeyPosition, SlotRange};
 use prost::Message;
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{PoisonError, RwLock};
 use stdx::ShardId;
@@ -119,6 +120,8 @@ impl LockSet {
 #[derive(Debug, Default)]
 pub struct Locks {
     holders: BTreeMap<TransactionId, LockSet>,
+    /// The keys whose elements are about to go to blocked commands, each with the number of its reservations.
+    reserved: BTreeMap<u64, usize>,
     /// Set while a request's keys are checked as it names them: whether it may write.
     pub(super) guard: Option<bool>,
     /// The privacy backfill has stopped at a locked key.
@@ -126,10 +129,43 @@ pub struct Locks {
 }
 
 impl Locks {
-    /// Whether nothing is locked.
+    /// Whether nothing is locked or reserved.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.holders.is_empty()
+        self.holders.is_empty() && self.reserved.is_empty()
+    }
+
+    /// Keeps clients from changing a key until `unreserve`. A reservation conflicts with no holder.
+    pub fn reserve(&mut self, key: &[u8]) {
+        *self.reserved.entry(position(key)).or_default() += 1;
+    }
+
+    /// Ends one reservation of a key.
+    pub fn unreserve(&mut self, key: &[u8]) {
+        if let Entry::Occupied(mut count) = self.reserved.entry(position(key)) {
+            *count.get_mut() -= 1;
+            if *count.get() == 0 {
+                count.remove();
+            }
+        }
+    }
+
+    /// The number of reservations.
+    #[must_use]
+    pub fn reservations(&self) -> usize {
+        self.reserved.values().sum()
+    }
+
+    /// Whether `wanted` names a reserved key, and may change it. A lock on the whole shard could wait for ever, so it is exempt.
+    #[must_use]
+    pub fn is_reserved(&self, wanted: &LockSet) -> bool {
+        let names_one = || wanted.positions.iter().any(|position| self.reserved.contains_key(position));
+        wanted.is_exclusive && !wanted.is_whole && !self.reserved.is_empty() && names_one()
+    }
+
+    /// Whether a key is reserved.
+    pub(super) fn has_reserved(&self, name: &Name) -> bool {
+        self.reserved.contains_key(&meta_position(name.record()))
     }
 
     /// The holders and their locks.

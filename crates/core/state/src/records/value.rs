@@ -40,7 +40,9 @@ impl Type {
         }
     }
 
-    fn of_tag(tag: u8) -> Option<Type> {
+    /// The type in the low four bits of a tag.
+    #[must_use]
+    pub fn of_tag(tag: u8) -> Option<Type> {
         Some(match tag & 0x0f {
             1 => Type::String,
             2 => Type::List,

@@ -102,8 +102,8 @@ impl<R: Clone> Leader<R> {
                 self.proposer.drop_empty_entry();
                 self.long_read.hold(task, &mut self.proposer, cx)
             }
-            Ok((_, Outcome::Conflict)) => {
-                self.transactions.begin(task, None, &mut self.proposer, cx);
+            Ok((order, Outcome::Conflict)) => {
+                self.transactions.block_or_begin(order, task, &mut self.proposer, cx);
                 Ok(())
             }
             Ok((order, Outcome::Read(reply))) => {

@@ -252,7 +252,7 @@ impl<R: Clone> Leader<R> {
         }
         self.step_feed(cx)?;
         self.proposer.end_round(self.transactions.delays_entry(&self.proposer, cx.now), cx);
-        self.transactions.flush(&mut self.proposer.watches, cx);
+        self.transactions.flush(&mut self.proposer, cx);
         self.step_resharding(cx)
     }
 
@@ -311,7 +311,12 @@ impl<R: Clone> Leader<R> {
         self.proposer.seal_if_large(cx);
         let is_sealed = self.transactions.may_grant() && cx.noting_waits(|cx| self.restore.is_sealed(cx.state))?;
         let sweep = |proposer: &mut Proposer<R>, cx: &mut Context<'_, R>| self.sweeper.step(proposer, cx);
-        self.transactions.step(may_take_long, is_sealed, sweep, queue, &mut self.proposer, cx)
+        let progress = self.transactions.step(may_take_long, is_sealed, sweep, queue, &mut self.proposer, cx)?;
+        if self.evaluates(cx.state) {
+            // Blocked commands get what the step has installed or freed before any queued request does.
+            self.serve_blocked(cx)?;
+        }
+        Ok(progress)
     }
 
     fn step_feed(&mut self, cx: &mut Context<'_, R>) -> Step {

@@ -1,6 +1,7 @@
 //! When a reply may be sent: once the writes that it depends on are committed, and this replica is known to have led.
 
 use super::barriers::Held;
+use super::wait_queue::Waiting;
 use super::{Proposer, Waiter};
 use crate::io::{StateOutput, Task};
 use crate::replica::Context;
@@ -45,6 +46,19 @@ impl<R: Clone> Proposer<R> {
         if let Err(task) = self.blocked.enter(order, task, wait, until) {
             cx.reply(task, Ok(Reply::error(WAIT_QUEUE_FULL)));
         }
+    }
+
+    /// Lifts a wait for another evaluation. One that was unblocked, or that its sender has abandoned, ends instead.
+    pub fn lift_waiter(&mut self, ticket: u64, cx: &mut Context<'_, R>) -> Option<Waiting<R>> {
+        let waiting = self.blocked.lift(ticket)?;
+        if let Some(how) = waiting.task.ended() {
+            cx.reply(self.blocked.leave(ticket, waiting), how.answer());
+        } else if self.is_fenced(&waiting.task) {
+            cx.bounce(self.blocked.leave(ticket, waiting));
+        } else {
+            return Some(waiting);
+        }
+        None
     }
 
     /// Whether an item has become due for a blocked command, which is then evaluated again at the end of the round.

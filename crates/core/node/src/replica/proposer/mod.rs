@@ -40,6 +40,12 @@ const ENTRY_BYTES_TARGET: usize = 1 << 20;
 /// The batch of an entry up to this size is kept for applying. A larger one is decoded, so that its large values share the entry's memory.
 const KEPT_BATCH_BYTES_MAX: usize = 64 << 10;
 
+/// The numbers of evaluations jump by multiples of this, because requests are sampled by them.
+const ORDER_STEP: u64 = crate::uses::ONE_IN;
+const ORDERS_PER_MS: u64 = 1 << 20;
+/// No jump leads further, whatever a clock says.
+const ORDER_MAX: u64 = 1 << 62;
+
 /// A replica's open proposals, and the counters that must not repeat in a later term.
 pub struct Proposals<R> {
     pub pending: Pending<R>,
@@ -123,7 +129,7 @@ impl<R: Clone> Proposer<R> {
         self.proposals.next_sequence
     }
 
-    /// The number of evaluations so far.
+    /// The number of the latest evaluation.
     pub fn evaluations(&self) -> u64 {
         self.proposals.evaluations
     }
@@ -132,6 +138,18 @@ impl<R: Clone> Proposer<R> {
     pub fn next_order(&mut self) -> u64 {
         self.proposals.evaluations += 1;
         self.proposals.evaluations
+    }
+
+    /// Numbers later evaluations above `order`, so that the tickets of different shards compare.
+    #[inline]
+    pub fn advance_order(&mut self, order: u64) {
+        let ahead = order.min(ORDER_MAX).saturating_sub(self.proposals.evaluations);
+        self.proposals.evaluations += ahead.next_multiple_of(ORDER_STEP);
+    }
+
+    /// Numbers later evaluations above those of any shard at an earlier time.
+    pub fn advance_order_to_time(&mut self, time_ms: u64) {
+        self.advance_order(time_ms.saturating_mul(ORDERS_PER_MS));
     }
 
     pub fn is_building(&self) -> bool {

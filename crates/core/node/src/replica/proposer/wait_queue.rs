@@ -32,12 +32,20 @@ pub struct Waiting<R> {
     until: Option<Mono>,
 }
 
+impl<R> Waiting<R> {
+    pub fn has_several_keys(&self) -> bool {
+        self.wait.keys.len() > 1
+    }
+}
+
 /// The waits of one shard, with their indexes.
 #[derive(Debug)]
 pub struct WaitQueue<R> {
     /// By ticket, which is the order of arrival.
     waits: BTreeMap<u64, Waiting<R>>,
     by_key: BTreeMap<(u16, Bytes), BTreeMap<u64, Wanted>>,
+    /// The types that keys of `by_key` were last known to hold.
+    types: BTreeMap<(u16, Bytes), Type>,
     by_deadline: BTreeSet<(Mono, u64)>,
     /// When an item is due for a wait, in milliseconds since the epoch.
     by_due: BTreeSet<(u64, u64)>,
@@ -66,6 +74,7 @@ impl<R> Default for WaitQueue<R> {
         WaitQueue {
             waits: BTreeMap::new(),
             by_key: BTreeMap::new(),
+            types: BTreeMap::new(),
             by_deadline: BTreeSet::new(),
             by_due: BTreeSet::new(),
             by_session: BTreeMap::new(),
@@ -103,20 +112,38 @@ impl<R> WaitQueue<R> {
         later.find(|(_, wanted)| wanted.matches(found)).map(|(ticket, _)| *ticket)
     }
 
-    /// Like `next`, for a key of another shard.
-    pub fn next_of_any_type(&self, db: u16, key: &Bytes, after: u64) -> Option<u64> {
-        self.by_key.get(&(db, key.clone()))?.range(after + 1..).next().map(|(ticket, _)| *ticket)
+    /// Like `next`, for a key of another shard, whose type may be unknown.
+    pub fn next_of(&self, db: u16, key: &Bytes, after: u64, may_hold: impl Fn(Type) -> bool) -> Option<u64> {
+        let mut later = self.by_key.get(&(db, key.clone()))?.range(after + 1..);
+        later.find_map(|(ticket, wanted)| (wanted.without_key || may_hold(wanted.kind)).then_some(*ticket))
     }
 
-    /// Whether a change of another shard's key may end any wait.
-    pub fn may_end_wait(&self, db: u16, key: &Bytes, may_hold: impl Fn(Type) -> bool) -> bool {
-        let mut waits = self.by_key.get(&(db, key.clone())).into_iter().flat_map(BTreeMap::values);
-        waits.any(|wanted| wanted.without_key || may_hold(wanted.kind))
+    /// Whether any wait reads the key as a stream, and whether one does so for a consumer group.
+    pub fn stream_readers(&self, db: u16, key: &Bytes) -> (bool, bool) {
+        let waits = self.by_key.get(&(db, key.clone())).into_iter().flat_map(BTreeMap::values);
+        let readers = waits.filter(|wanted| wanted.kind == Type::Stream);
+        readers.fold((false, false), |(_, has_group), wanted| (true, has_group || wanted.without_key))
     }
 
-    /// The session of a wait that ends as soon as one of its keys exists. A stream may exist and have nothing for its reader.
-    pub fn popper(&self, ticket: u64) -> Option<SessionId> {
-        self.waits.get(&ticket).filter(|it| it.wait.kind != Type::Stream).map(|it| it.task.request.session)
+    /// Records what an awaited key holds.
+    pub fn note_type(&mut self, db: u16, key: &Bytes, found: Option<Type>) {
+        let place = (db, key.clone());
+        match found.zip(self.by_key.get_key_value(&place)) {
+            Some((kind, (own, _))) => drop(self.types.insert(own.clone(), kind)),
+            None => drop(self.types.remove(&place)),
+        }
+    }
+
+    /// The newest wait for a task's first key, if that is the same pop, and none of its keys is known to hold another type.
+    pub fn repeated_by(&self, task: &Task<R>) -> Option<&Wait> {
+        let (db, commands) = (task.request.db, task.request.work.commands());
+        let (ticket, _) = self.by_key.get(&(db, commands.first()?.keys().next()?.clone()))?.last_key_value()?;
+        let Waiting { task: earlier, wait, .. } = self.waits.get(ticket)?;
+        let may_pop = |key: &Bytes| self.types.get(&(db, key.clone())).is_none_or(|kind| *kind == wait.kind);
+        let is_repeated = wait.kind != Type::Stream
+            && earlier.request.session != task.request.session
+            && earlier.request.work.commands() == commands;
+        (is_repeated && wait.keys.iter().all(may_pop)).then_some(wait)
     }
 
     /// The keys that the waits name, each once.
@@ -176,6 +203,7 @@ impl<R> WaitQueue<R> {
                 tickets.remove(&ticket);
                 if tickets.is_empty() {
                     self.by_key.remove(&place);
+                    self.types.remove(&place);
                 }
             }
         }
@@ -252,6 +280,7 @@ impl<R> WaitQueue<R> {
             let is_awaited = !tickets.is_empty() && tickets.keys().all(|ticket| self.waits.contains_key(ticket));
             assert!(is_awaited, "a key is indexed only for waits that have not ended");
         }
+        assert!(self.types.keys().all(|key| self.by_key.contains_key(key)), "only awaited keys have a type");
         assert_eq!(self.keys, keys, "`keys` counts the keys of all waits");
         assert!(self.waits.len() <= WAITS_MAX && keys <= WAITED_KEYS_MAX, "the wait queue is bounded");
     }

@@ -36,21 +36,27 @@ impl<R: Clone> Transactions<R> {
         if !uses_keys(&request.work) {
             return Some(task);
         }
+        let is_overdue = self.participant.queue.is_overdue(session, cx.now);
         self.participant.queue.remove_session(session);
         if needs_transaction(request, cx.handle().slots(), &proposer.watches) {
             self.begin(task, None, proposer, cx);
             return None;
         }
         // A blocking command may not get to its later keys, so they are checked as it names them.
-        if proposer.overlay.locks.is_empty() || task.blocking.is_some() {
+        if task.blocking.is_some() {
+            proposer.advance_order_to_time(cx.time_ms());
+            return Some(task);
+        }
+        if proposer.overlay.locks.is_empty() {
             return Some(task);
         }
         let wanted = declared_locks(request, &proposer.watches);
-        if proposer.overlay.locks.admits(&wanted, None) {
+        let locks = &proposer.overlay.locks;
+        if locks.admits(&wanted, None) && (is_overdue || !locks.is_reserved(&wanted)) {
             return Some(task);
         }
         self.coordinator.sessions.hold(task, None);
-        self.participant.queue.wait(wanted, Owner::Session(session), Mono(u64::MAX), cx.handle());
+        self.participant.queue.wait(wanted, Owner::Session(session), Mono(u64::MAX), locks, cx);
         None
     }
 

@@ -24,6 +24,9 @@ pub(super) type Shards = Arc<[(ShardId, SlotRange)]>;
 /// Repeats are at most this far apart.
 const RESEND_MAX: Duration = Duration::from_millis(1_600);
 
+/// An attempt that was deferred so often takes reserved keys, or a stream of jobs could starve it.
+const DEFERRALS_MAX: u32 = 8;
+
 /// What an attempt is to do.
 pub(super) struct Batch {
     /// The sessions, each with the number of its requests that take part.
@@ -56,6 +59,8 @@ pub(super) struct Part {
     is_queued: bool,
     /// Without its records.
     pub grant: Option<Granted>,
+    /// As in `Prepare`.
+    pub oldest_waiter: Option<u64>,
 }
 
 /// The times of a run that is suspended again and again. For deadlines it counts as one long script.
@@ -74,6 +79,9 @@ pub(super) struct Attempt {
     /// By first slot.
     pub parts: BTreeMap<u16, Part>,
     gate: Option<u16>,
+    /// Whether it waits at `gate` for a blocked command's turn, without any lock.
+    pub is_deferred: bool,
+    deferrals: u32,
     /// The shards without a leader, which are not searched for a script.
     pub leaderless: Vec<ShardId>,
     /// The last search that has left out such a shard.
@@ -90,8 +98,8 @@ pub(super) struct Attempt {
     time_ms: Option<u64>,
     pub copying: Option<Copying>,
     pub vote: Option<Vote>,
-    /// Awaited keys that have changed since their grant.
-    pub woken: Vec<Key>,
+    /// Awaited keys that may have changed since their grant, each with its latest wake.
+    pub woken: BTreeMap<Key, TransactionId>,
     /// When it last asked for something, and how long it waits before it asks again.
     pub asked_at: Mono,
     resend_after: Duration,
@@ -115,6 +123,8 @@ impl Attempt {
             shards,
             parts,
             gate: None,
+            is_deferred: false,
+            deferrals: 0,
             leaderless: Vec::new(),
             skipped: None,
             rounds: 0,
@@ -126,7 +136,7 @@ impl Attempt {
             time_ms: None,
             copying: None,
             vote: None,
-            woken: Vec::new(),
+            woken: BTreeMap::new(),
             asked_at: now,
             resend_after: RESEND,
         };
@@ -161,7 +171,7 @@ impl Attempt {
         needs.has_values = self.batch.needs.has_values;
         self.rounds += 1;
         let message = Message::of_round(self.id, self.rounds, Body::Lock(self.lock_for(slots, is_own, extends, needs)));
-        let new = Part { shard, slots, round: 0, unanswered: None, is_queued: false, grant: None };
+        let new = Part { shard, slots, round: 0, unanswered: None, is_queued: false, grant: None, oldest_waiter: None };
         let part = self.parts.entry(slots.start).or_insert(new);
         (part.round, part.unanswered) = (self.rounds, Some(message.clone()));
         Some((shard, message))
@@ -175,6 +185,8 @@ impl Attempt {
             let watcher = if is_own { Watcher { node: session.node.0, client: session.client } } else { watch.watcher };
             Watch { watcher, keys: here(&watch.keys), is_check: watch.is_check }
         });
+        let is_locked = |key: &&Key| !is_own && needs.keys.binary_search(key).is_ok();
+        let awaited = template.awaited.iter().filter(is_locked).cloned().collect();
         Lock {
             needs,
             extends,
@@ -182,7 +194,8 @@ impl Attempt {
             last_slot: slots.end.into(),
             follows_proposals: template.follows_proposals && is_own && is_first,
             watch: watch.filter(|watch| is_own || !watch.keys.is_empty()),
-            awaited: if is_first && !is_own { here(&template.awaited) } else { Vec::new() },
+            awaited,
+            ignores_reservations: template.ticket.is_some() || self.deferrals >= DEFERRALS_MAX,
             ..*template
         }
     }
@@ -201,7 +214,7 @@ impl Attempt {
     }
 
     /// Whether its result is known, so that it asks for no more locks and gives none up.
-    fn has_run(&self) -> bool {
+    pub fn has_run(&self) -> bool {
         self.copying.is_some() || self.vote.is_some()
     }
 
@@ -226,11 +239,22 @@ impl Attempt {
         self.parts.values().find(|part| part.shard == shard)
     }
 
+    /// Keeps a wake that its records may not show. A participant may unlock before the commands are in the wait queue, and a wake may
+    /// overtake a grant.
+    pub fn note_wake(&mut self, key: &Key, wake: TransactionId) {
+        let covered = self.part_of(wake.coordinator()).and_then(|part| part.grant.as_ref()?.covers_wakes);
+        if covered < Some(wake) && self.batch.template.awaited.binary_search(key).is_ok() {
+            self.woken.entry(key.clone()).and_modify(|latest| *latest = wake.max(*latest)).or_insert(wake);
+        }
+    }
+
     pub fn granted(&mut self, at: u16, mut granted: Granted, now: Mono) -> Sends {
         let part = self.parts.get_mut(&at).expect("it awaits this answer");
         self.fetched.add(part.slots, std::mem::take(&mut granted.records));
+        self.woken.retain(|_, wake| wake.coordinator() != part.shard || granted.covers_wakes < Some(*wake));
         granted.is_unapplied |= part.grant.as_ref().is_some_and(|earlier| earlier.is_unapplied);
         (part.grant, part.unanswered, part.is_queued) = (Some(granted), None, false);
+        self.is_deferred = false;
         if self.fetched.bytes() > TRANSACTION_BYTES_MAX && self.evaluation.shun_guesses() {
             return self.start_over(now);
         }
@@ -254,6 +278,12 @@ impl Attempt {
         self.gate = Some(at);
         self.parts.entry(at).and_modify(|part| part.is_queued = true);
         self.give_up(|other| other > at)
+    }
+
+    /// Waits at one shard for a blocked command's turn, and gives up all other parts.
+    pub fn deferred(&mut self, at: u16) -> Sends {
+        self.deferrals += u32::from(!std::mem::replace(&mut self.is_deferred, true));
+        [self.queued(at), self.give_up(|other| other != at)].concat()
     }
 
     /// Asks anew for all its keys at a shard that has dropped them.

@@ -2,7 +2,7 @@
 //!
 //! Requests that want the same keys wait for the running attempt, and then run as one: group commit for hot keys. So do the
 //! pipelined requests of a session. A transaction costs two log entries at each shard, so once a pipeline runs, the further ones
-//! wait and share the next attempt.
+//! wait and share the next attempt. Woken commands may take reserved keys, so they share attempts only with each other.
 
 use super::attempt::{Batch, Shards};
 use super::coordinator::Coordinator;
@@ -11,7 +11,7 @@ use super::message::{Lock, Watch, Watcher};
 use crate::io::Task;
 use crate::replica::{AppliedState, Context, Proposer};
 use cluster::{Request, Work};
-use command::{SessionId, Trait};
+use command::{Group, SessionId, Trait};
 use state::Watches;
 use state::cross_shard::{Key, LockSet, Needs, spans_namespace};
 use std::time::Duration;
@@ -37,14 +37,15 @@ const LOOK_AHEAD: usize = 1_024;
 pub(super) struct Forming {
     pub members: Vec<(SessionId, usize)>,
     is_of_pipelines: bool,
+    is_woken: bool,
     locks: LockSet,
     requests: usize,
     bytes: usize,
 }
 
 impl Forming {
-    fn new(is_of_pipelines: bool) -> Forming {
-        Forming { members: Vec::new(), is_of_pipelines, locks: LockSet::default(), requests: 0, bytes: 0 }
+    fn new(is_of_pipelines: bool, is_woken: bool) -> Forming {
+        Forming { members: Vec::new(), is_of_pipelines, is_woken, locks: LockSet::default(), requests: 0, bytes: 0 }
     }
 
     /// Adds a session's first request, and those behind it that may follow.
@@ -95,6 +96,7 @@ pub(super) fn form<R>(coordinator: &mut Coordinator<R>, watches: &Watches, now: 
     let Coordinator { sessions, attempts, commits, obstacles, .. } = coordinator;
     let (mut batches, mut staying) = (Vec::<Forming>::new(), Vec::<(SessionId, LockSet)>::new());
     let running = || attempts.values().filter(|attempt| !attempt.is_stalled());
+    let has_deferred = running().any(|attempt| attempt.is_deferred);
     let room = ATTEMPTS_MAX.saturating_sub(running().count());
     let recent =
         running().filter(|attempt| attempt.batch.is_of_pipelines && now.since(attempt.began) < PIPELINE_WAIT_MAX);
@@ -115,19 +117,23 @@ pub(super) fn form<R>(coordinator: &mut Coordinator<R>, watches: &Watches, now: 
         let shared = batches.iter().position(|batch| {
             must_share && batch.is_of_pipelines && batch.has_room() && batch.locks.is_exclusive == locks.is_exclusive
         });
-        let held = running().map(|attempt| &attempt.locks).chain(commits.values().flat_map(|commit| &commit.locks));
-        let mut ahead = held.chain(staying.iter().map(|(_, locks)| locks));
+        // A deferred attempt, and the sessions behind it, may be waiting for this very command.
+        let is_woken = session.ticket.is_some();
+        let held = running().filter(|attempt| !(is_woken && attempt.is_deferred)).map(|attempt| &attempt.locks);
+        let held = held.chain(commits.values().flat_map(|commit| &commit.locks));
+        let mut ahead = held.chain(staying.iter().take_while(|_| !(is_woken && has_deferred)).map(|(_, locks)| locks));
+        let may_join = |batch: &Forming| !is_alone && batch.has_room() && batch.is_woken == is_woken;
         let at = match batches.iter().position(|batch| batch.locks.conflicts_with(&locks)) {
             None if must_share && shared.is_none() && !fills_batch => None,
             _ if ahead.any(|ahead| ahead.conflicts_with(&locks)) => None,
-            Some(at) => Some(at).filter(|at| !is_alone && batches[*at].has_room()),
+            Some(at) => Some(at).filter(|at| may_join(&batches[*at])),
             None if shared.is_some() => shared,
             None if batches.len() < room => {
                 pipeline_room = pipeline_room.saturating_sub(is_pipeline.into());
-                batches.push(Forming::new(is_pipeline));
+                batches.push(Forming::new(is_pipeline, is_woken));
                 Some(batches.len() - 1)
             }
-            None => batches.iter().position(|batch| !is_alone && batch.has_room()),
+            None => batches.iter().position(may_join),
         };
         let Some(batch) = at.map(|at| &mut batches[at]) else {
             staying.push((id, locks));
@@ -149,13 +155,21 @@ pub(super) fn plan<R: Clone>(
     cx: &mut Context<'_, R>,
 ) -> Batch {
     let watch = plan_watch(&sessions.held[&members[0].0].tasks[0].request, shards, &mut proposer.watches, cx.state);
-    let mut template = Lock { node: cx.state.node.0, watch, ..Lock::default() };
+    let mut template = Lock { node: cx.state.node.0, watch, awaits_only_pops: true, ..Lock::default() };
+    template.ticket = members.iter().filter_map(|(session, _)| sessions.held[session].ticket).min();
     let (mut needs, mut is_long) = (Needs::default(), false);
     for task in sessions.of_batch(&members) {
         let declared = needs.keys.len();
         declare(&task.request, &proposer.watches, &mut needs);
         if task.blocking.is_some() {
-            template.awaited.extend_from_slice(&needs.keys[declared..]);
+            let keys = &needs.keys[declared..];
+            template.awaited.extend_from_slice(keys);
+            template.awaits_only_pops &= task.request.work.commands()[0].spec.group != Group::Stream;
+            // Its later keys are locked only if the run gets to them.
+            let claim = sessions.held[&task.request.session].claim.as_ref().filter(|claim| claim.ends_at_key);
+            if let Some(last) = claim.and_then(|claim| keys.iter().position(|key| *key == claim.key)) {
+                needs.keys.truncate(declared + last + 1);
+            }
         }
         template.is_exclusive |= may_write(&task.request.work);
         // A script may use up its time limit in one run, and then needs its votes.
@@ -165,6 +179,8 @@ pub(super) fn plan<R: Clone>(
         is_long |= task.request.work.may_take_long();
     }
     template.is_exclusive |= members.iter().any(|(session, _)| sessions.held[session].was_outvoted);
+    template.awaited.sort_unstable();
+    template.awaited.dedup();
     let mut open = proposer.waiters();
     template.follows_proposals =
         open.any(|open| members.iter().any(|(session, _)| *session == open.task.request.session));

@@ -8,9 +8,9 @@ use super::batching::{self, BATCH_BYTES};
 use super::decision::Commit;
 use super::held::{HeldSession, HeldSessions, declared_locks, is_withdrawn};
 use super::mail::Mail;
-use super::message::{Body, Changed, Message};
+use super::message::{Body, Message};
 use super::obstacles::{Cause, Met, Obstacles};
-use super::subscriptions::{Renewals, renews_subscriptions};
+use super::wakes::{Renewals, renews_subscriptions};
 use crate::io::Task;
 use crate::memory::LARGE_BYTES;
 use crate::replica::{Context, Proposer};
@@ -20,7 +20,6 @@ use crate::space::Claim;
 use cluster::Work;
 use command::{Fault, Reply, SessionId, SlotRange};
 use state::cross_shard::{Call, Finished, Run, TRANSACTION_BYTES_MAX, TransactionId};
-use state::records::Type;
 use state::{Env, Evaluated, TooManyWatched, Watches};
 use std::collections::BTreeMap;
 use stdx::{Mono, ShardId};
@@ -122,6 +121,10 @@ impl<R: Clone> Coordinator<R> {
             }
             Body::Granted(granted) => attempt.granted(at, granted, cx.now),
             Body::Queued(()) => attempt.queued(at),
+            Body::Deferred(()) => {
+                self.sessions.is_due = true;
+                attempt.deferred(at)
+            }
             Body::Lost(()) => attempt.lost(at, cx.now),
             Body::Stuck(stuck) => {
                 // Every attempt takes a lock here, and one that searches for a script does so everywhere, with or without keys.
@@ -290,36 +293,6 @@ impl<R: Clone> Coordinator<R> {
             self.retry_attempt(id, mail, proposer, cx);
         }
         self.repeat_commits(&map, mail, proposer, cx);
-    }
-
-    /// A key of another shard has changed, for which a blocked command may wait.
-    pub fn woken(
-        &mut self,
-        wake: TransactionId,
-        from: ShardId,
-        changed: &Changed,
-        mail: &mut Mail,
-        proposer: &mut Proposer<R>,
-    ) {
-        let key = changed.key();
-        mail.send(from, Message::new(wake, Body::Woken(key.clone())));
-        let may_end_wait = proposer.blocked.may_end_wait(key.db(), &key.name, |kind| changed.may_hold(kind));
-        if may_end_wait {
-            proposer.blocked.awaited.touch(key.db(), &key.name);
-        }
-        // A participant may unlock before the command is in the wait queue.
-        for attempt in self.attempts.values_mut() {
-            // A wake may overtake its grant. A pop that then subscribes changes the key again, but a reader of a stream does not.
-            let has_read = changed.may_hold(Type::Stream) || attempt.part_of(from).is_some_and(|it| it.grant.is_some());
-            attempt.woken.extend((has_read && attempt.batch.template.awaited.contains(&key)).then(|| key.clone()));
-        }
-        let awaits = |task: &Task<R>| {
-            task.blocking.is_some() && task.request.work.commands()[0].keys().any(|name| *name == key.name)
-        };
-        // An absent key gives no turn.
-        if !may_end_wait && !changed.is_absent() && !self.sessions.tasks().any(awaits) {
-            mail.send(from, Message::new(TransactionId::default(), Body::Pass(key)));
-        }
     }
 
     pub fn check_invariants(&self) {

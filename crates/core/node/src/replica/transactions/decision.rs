@@ -6,8 +6,8 @@ use super::coordinator::Coordinator;
 use super::held::is_withdrawn;
 use super::mail::Mail;
 use super::message::{Body, Message};
-use super::subscriptions::{RENEWAL, renews_subscriptions};
 use super::votes::Vote;
+use super::wakes::{RENEWAL, renews_subscriptions};
 use crate::io::Task;
 use crate::memory::LARGE_BYTES;
 use crate::replica::{Context, Proposer, Step};
@@ -66,6 +66,7 @@ impl<R: Clone> Coordinator<R> {
             counts.transactions += 1;
             counts.requests += evaluated.len() as u64;
         });
+        let has_missed_wakes = evaluated.iter().any(|evaluated| evaluated.wait.is_some());
         // Blocked commands enter the wait queue first, so that a later request of the batch wakes them.
         self.conclude_batch(
             batch.members,
@@ -73,7 +74,7 @@ impl<R: Clone> Coordinator<R> {
             proposer,
             cx,
         );
-        woken.iter().for_each(|key| proposer.blocked.awaited.touch(key.db(), &key.name));
+        woken.keys().filter(|_| has_missed_wakes).for_each(|key| proposer.blocked.awaited.touch(key.db(), &key.name));
         if !is_logged {
             return Ok(());
         }
@@ -101,8 +102,6 @@ impl<R: Clone> Coordinator<R> {
             for evaluated in results.by_ref().take(*count) {
                 let session = self.sessions.held.get_mut(member).expect("a member is held");
                 let (task, ticket) = (session.tasks.pop_front().expect("its requests are held"), session.ticket.take());
-                // A woken command that blocks again has found its keys empty.
-                session.passes_wake.take_if(|_| evaluated.wait.is_some());
                 conclude_request(task, ticket, evaluated, proposer, cx);
             }
         }

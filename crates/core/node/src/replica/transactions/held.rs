@@ -5,6 +5,7 @@
 //! - A held request has changed nothing, and a held session has at least one.
 
 use super::obstacles::Met;
+use super::wakes::Claim;
 use crate::io::Task;
 use crate::replica::{Context, Proposer, Queue};
 use cluster::{Request, Work};
@@ -12,13 +13,6 @@ use command::{Fault, SessionId};
 use state::Watches;
 use state::cross_shard::{Key, LockSet, Needs, TransactionId};
 use std::collections::{BTreeMap, VecDeque};
-use stdx::Mono;
-
-/// A change of a key on another shard, for so many of the commands that wait to pop from it.
-pub struct Wake {
-    pub key: Key,
-    pub pops: usize,
-}
 
 /// The requests of a session, in order. The first decides its state.
 pub(super) struct HeldSession<R> {
@@ -27,8 +21,8 @@ pub(super) struct HeldSession<R> {
     pub attempt: Option<TransactionId>,
     /// The place of its blocking command in the wait queue, if it was there before.
     pub ticket: Option<u64>,
-    /// Its blocking command was woken in place of later ones. They are woken too, unless it blocks again before this time.
-    pub passes_wake: Option<(Wake, Mono)>,
+    /// The key of another shard for which that command was woken.
+    pub claim: Option<Claim>,
     /// The first request has failed in a batch, perhaps because of another one.
     pub runs_alone: bool,
     /// How many requests its next attempt may take, because the one behind them must run alone.
@@ -70,8 +64,6 @@ pub(super) struct HeldSessions<R> {
     pub is_due: bool,
     /// Requests that are not held any more, in the order in which `requeue` puts each at the front of the queue.
     resumed: Vec<Task<R>>,
-    /// The wakes that sessions have passed on.
-    pub passed_wakes: Vec<Wake>,
 }
 
 impl<R> HeldSessions<R> {
@@ -82,7 +74,6 @@ impl<R> HeldSessions<R> {
             delayed: Vec::new(),
             is_due: false,
             resumed: Vec::new(),
-            passed_wakes: Vec::new(),
         }
     }
 
@@ -114,7 +105,7 @@ impl<R> HeldSessions<R> {
             tasks: VecDeque::new(),
             attempt: None,
             ticket,
-            passes_wake: None,
+            claim: None,
             runs_alone: false,
             requests_max: usize::MAX,
             was_outvoted: false,
@@ -146,15 +137,7 @@ impl<R> HeldSessions<R> {
 
     /// Stops holding a session, and returns its requests.
     pub fn remove(&mut self, id: SessionId) -> VecDeque<Task<R>> {
-        let Some(session) = self.held.remove(&id) else { return VecDeque::new() };
-        self.passed_wakes.extend(session.passes_wake.map(|(wake, _)| wake));
-        session.tasks
-    }
-
-    /// Passes on the wakes of commands that wait for something else, such as another of their keys.
-    pub fn pass_overdue_wakes(&mut self, now: Mono) {
-        let overdue = self.held.values_mut().filter_map(|session| session.passes_wake.take_if(|(_, at)| now >= *at));
-        self.passed_wakes.extend(overdue.map(|(wake, _)| wake));
+        self.held.remove(&id).map(|session| session.tasks).unwrap_or_default()
     }
 
     /// Lets a session's held requests be evaluated again.

@@ -1,10 +1,11 @@
 //! The requests and transactions that wait for locks of a shard. None holds a lock there, and none overtakes an earlier one that it conflicts with,
-//! unless that one waits for a stuck transaction.
+//! unless that one waits for a stuck transaction, or for a blocked command's turn.
 
 use super::mail::Mail;
 use super::message::{Body, Lock, Message, Stuck};
 use super::obstacles::{Obstacle, are_named};
 use super::participant::Participant;
+use super::subscriptions::TURN_MAX;
 use crate::io::Task;
 use crate::replica::{Context, Proposer, Step};
 use crate::shared::ShardHandle;
@@ -36,6 +37,21 @@ struct Waiter {
     until: Mono,
     /// A stuck transaction holds one of its locks.
     is_stuck: bool,
+    /// One of its keys is reserved for a blocked command.
+    is_deferred: bool,
+    /// From then on it ignores reservations, or turns at several of its keys could starve it.
+    defers_until: Mono,
+}
+
+impl Waiter {
+    fn must_defer(&self, locks: &Locks, now: Mono) -> bool {
+        let is_exempt = matches!(&self.owner, Owner::Transaction(_, _, lock) if lock.ignores_reservations);
+        !is_exempt && now < self.defers_until && locks.is_reserved(&self.wanted)
+    }
+
+    fn is_of(&self, session: SessionId) -> bool {
+        matches!(self.owner, Owner::Session(own) | Owner::Resumed(own) if own == session)
+    }
 }
 
 #[derive(Default)]
@@ -54,13 +70,18 @@ impl LockQueue {
 
     /// Whether no waiter keeps `wanted` back.
     pub fn admits(&self, wanted: &LockSet) -> bool {
-        self.waiters.iter().all(|waiter| waiter.is_stuck || !waiter.wanted.conflicts_with(wanted))
+        let keeps_back = |waiter: &Waiter| !waiter.is_stuck && !waiter.is_deferred;
+        !self.waiters.iter().any(|waiter| keeps_back(waiter) && waiter.wanted.conflicts_with(wanted))
     }
 
-    /// The answer to a transaction that waits for `wanted`.
-    pub fn answer(&self, wanted: &LockSet, handle: &ShardHandle, now: Mono) -> Body {
-        if self.stuck.iter().any(|stuck| stuck.blocks(wanted)) && are_named(handle) {
+    /// The answer to a transaction that waits here.
+    pub fn answer(&self, id: TransactionId, handle: &ShardHandle, now: Mono) -> Body {
+        let is_its = |waiter: &&Waiter| matches!(waiter.owner, Owner::Transaction(own, ..) if own == id);
+        let waiter = self.waiters.iter().rfind(is_its).expect("it is queued");
+        if waiter.is_stuck && are_named(handle) {
             Body::Stuck(Stuck { holders: self.stuck.iter().filter_map(|stuck| stuck.holder(now)).collect() })
+        } else if waiter.is_deferred {
+            Body::Deferred(())
         } else {
             Body::Queued(())
         }
@@ -75,8 +96,8 @@ impl LockQueue {
                 continue;
             }
             self.is_due = true;
-            if let Waiter { owner: Owner::Transaction(id, round, _), wanted, .. } = &self.waiters[at] {
-                mail.send(id.coordinator(), Message::of_round(*id, *round, self.answer(wanted, handle, now)));
+            if let Owner::Transaction(id, round, _) = self.waiters[at].owner {
+                mail.send(id.coordinator(), Message::of_round(id, round, self.answer(id, handle, now)));
             }
         }
     }
@@ -107,22 +128,29 @@ impl LockQueue {
     }
 
     pub fn remove_session(&mut self, session: SessionId) {
-        self.remove(|waiter| matches!(waiter.owner, Owner::Session(own) | Owner::Resumed(own) if own == session));
+        self.remove(|waiter| waiter.is_of(session));
+    }
+
+    /// Whether a session has waited so long that it ignores reservations.
+    pub fn is_overdue(&self, session: SessionId, now: Mono) -> bool {
+        self.waiters.iter().any(|waiter| waiter.is_of(session) && now >= waiter.defers_until)
     }
 
     /// A coordinator repeats a request that has timed out here. A resumed request may have been refused without an evaluation.
     pub fn tick(&mut self, now: Mono) {
         self.remove(|waiter| now >= waiter.until || matches!(waiter.owner, Owner::Resumed(_)));
+        self.is_due |= self.waiters.iter().any(|waiter| waiter.is_deferred && now >= waiter.defers_until);
     }
 
-    pub fn wait(&mut self, wanted: LockSet, owner: Owner, until: Mono, handle: &ShardHandle) {
-        handle.transactions.count(|counts| counts.lock_waits += 1);
-        self.push(wanted, owner, until);
+    pub fn wait<R>(&mut self, wanted: LockSet, owner: Owner, until: Mono, locks: &Locks, cx: &Context<'_, R>) {
+        cx.handle().transactions.count(|counts| counts.lock_waits += 1);
+        self.push(wanted, owner, until, locks, cx.now);
     }
 
-    fn push(&mut self, wanted: LockSet, owner: Owner, until: Mono) {
+    fn push(&mut self, wanted: LockSet, owner: Owner, until: Mono, locks: &Locks, now: Mono) {
         let is_stuck = self.stuck.iter().any(|stuck| stuck.blocks(&wanted));
-        self.waiters.push(Waiter { wanted, owner, until, is_stuck });
+        let waiter = Waiter { wanted, owner, until, is_stuck, is_deferred: false, defers_until: now + TURN_MAX };
+        self.waiters.push(Waiter { is_deferred: waiter.must_defer(locks, now), ..waiter });
     }
 
     /// A locked key for each of the first transactions that wait here, and of the first `requests`.
@@ -153,10 +181,11 @@ impl Participant {
         cx: &mut Context<'_, R>,
     ) -> Result<Option<Vec<SessionId>>, EngineError> {
         let queue = &mut self.queue;
+        queue.is_due |= std::mem::take(&mut self.subscriptions.has_changed_reservations);
         if std::mem::take(&mut proposer.overlay.locks.has_stopped_backfill)
             && queue.waiters.iter().all(|waiter| !matches!(waiter.owner, Owner::Backfill))
         {
-            queue.push(LockSet::whole(true), Owner::Backfill, cx.now + BACKFILL_WAIT);
+            queue.push(LockSet::whole(true), Owner::Backfill, cx.now + BACKFILL_WAIT, &proposer.overlay.locks, cx.now);
             queue.is_due = true;
         }
         if !std::mem::take(&mut queue.is_due) {
@@ -164,7 +193,9 @@ impl Participant {
         }
         let mut resumed = Vec::new();
         for mut waiter in std::mem::take(&mut queue.waiters) {
-            let is_free = proposer.overlay.locks.admits(&waiter.wanted, None);
+            let is_deferred = waiter.must_defer(&proposer.overlay.locks, cx.now);
+            let was_deferred = std::mem::replace(&mut waiter.is_deferred, is_deferred);
+            let is_free = !is_deferred && proposer.overlay.locks.admits(&waiter.wanted, None);
             match waiter.owner {
                 // A session takes no lock, so it delays no earlier waiter.
                 Owner::Session(session) if is_free => {
@@ -179,6 +210,9 @@ impl Participant {
                     self.acquire(id, round, &lock, &waiter.wanted, &mut proposer.overlay.locks, cx);
                     mail.send(mail.shard, Message::of_round(id, round, Body::Lock(*lock)));
                     continue;
+                }
+                Owner::Transaction(id, round, _) if is_deferred && !was_deferred => {
+                    mail.send(id.coordinator(), Message::of_round(id, round, Body::Deferred(())));
                 }
                 _ => {}
             }

@@ -26,13 +26,13 @@ const ENVELOPE_BYTES: usize = 1 << 20;
 pub struct Outbox(BTreeMap<ShardId, Vec<Message>>);
 
 impl Outbox {
-    /// Sends the messages, in one envelope for each shard.
-    pub fn flush<R>(&mut self, cx: &mut Context<'_, R>) {
+    /// Sends the messages, in one envelope for each shard. `order` is the number of the latest evaluation.
+    pub fn flush<R>(&mut self, order: u64, cx: &mut Context<'_, R>) {
         while let Some((to, messages)) = self.0.pop_first() {
             cx.handle().transactions.count(|counts| counts.messages += messages.len() as u64);
             let mut messages = messages.into_iter().peekable();
             while messages.peek().is_some() {
-                let (mut envelope, mut bytes) = (Envelope { from: cx.handle().id.0, messages: Vec::new() }, 0);
+                let (mut envelope, mut bytes) = (Envelope { from: cx.handle().id.0, messages: Vec::new(), order }, 0);
                 while let Some(message) = messages.next_if(|_| bytes < ENVELOPE_BYTES) {
                     bytes += message.encoded_len();
                     envelope.messages.push(message);
@@ -53,13 +53,15 @@ pub(super) struct Mail {
     pub shard: ShardId,
     pub inbox: VecDeque<(ShardId, Message)>,
     pub outbox: Outbox,
+    /// The latest evaluation that another shard has reported.
+    pub others_order: u64,
     /// Messages to send once the proposal with this sequence is applied.
     held_back: Vec<(u64, ShardId, Message)>,
 }
 
 impl Mail {
     pub fn new(shard: ShardId, outbox: Outbox) -> Mail {
-        Mail { shard, inbox: VecDeque::new(), outbox, held_back: Vec::new() }
+        Mail { shard, inbox: VecDeque::new(), outbox, others_order: 0, held_back: Vec::new() }
     }
 
     /// Takes an envelope from another shard, and returns the reply.
@@ -67,9 +69,10 @@ impl Mail {
         if self.inbox.len() >= INBOX_MAX {
             return Err(Fault::Overloaded);
         }
-        let Ok(Envelope { from, messages }) = Envelope::decode(encoded.clone()) else {
+        let Ok(Envelope { from, messages, order }) = Envelope::decode(encoded.clone()) else {
             return Ok(Reply::error("ERR the messages of a transaction do not decode"));
         };
+        self.others_order = self.others_order.max(order);
         self.inbox.extend(messages.into_iter().map(|message| (ShardId(from), message)));
         Ok(Reply::OK)
     }

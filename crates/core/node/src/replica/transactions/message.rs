@@ -2,9 +2,13 @@
 
 use bytes::Bytes;
 use command::{SessionId, SlotRange};
+use state::Content;
 use state::cross_shard::{Key, LockSet, Needs, Page, PageRequest, Records, StagedPage, TransactionId};
 use state::records::Type;
 use stdx::NodeId;
+
+/// In place of the ticket of a shard's oldest waiter, if it has none.
+pub(super) const NO_WAITER: u64 = u64::MAX;
 
 /// One round's messages from one shard to another.
 #[derive(prost::Message)]
@@ -13,6 +17,9 @@ pub(super) struct Envelope {
     pub from: u32,
     #[prost(message, repeated, tag = 2)]
     pub messages: Vec<Message>,
+    /// The sender's latest evaluation, which the recipient's later tickets exceed.
+    #[prost(uint64, tag = 3)]
+    pub order: u64,
 }
 
 #[derive(Clone, prost::Message)]
@@ -24,7 +31,7 @@ pub(super) struct Message {
     pub round: u32,
     #[prost(
         oneof = "Body",
-        tags = "3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28"
+        tags = "3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29"
     )]
     pub body: Option<Body>,
 }
@@ -68,7 +75,7 @@ pub(super) enum Body {
     Wake(Changed),
     #[prost(message, tag = 17)]
     Unwatch(Watcher),
-    /// Answers `Wake`: no command waits for the key any more.
+    /// Answers `Wake`: no command takes the turn.
     #[prost(message, tag = 18)]
     Pass(Key),
     /// In place of `Queued`: a stuck transaction holds one of the locks. Needs `Feature::NamedObstacles`.
@@ -79,7 +86,7 @@ pub(super) enum Body {
     Renew(Keys),
     /// Acknowledges the `Wake` with the same ID.
     #[prost(message, tag = 21)]
-    Woken(Key),
+    Woken(Woken),
     /// This and the following ones need `Feature::Transfers`.
     #[prost(message, tag = 22)]
     Read(Read),
@@ -99,6 +106,10 @@ pub(super) enum Body {
     /// Answers `Inquire`: the attempt is copying, and needs its locks beyond their time.
     #[prost(message, tag = 28)]
     Prolong(()),
+    /// In place of `Queued`: a key is reserved for a blocked command, which may need any other lock of the attempt. Needs
+    /// `Feature::SubscriptionRenewals`.
+    #[prost(message, tag = 29)]
+    Deferred(()),
 }
 
 /// A [`Key`], and what it holds now.
@@ -111,14 +122,26 @@ pub(super) struct Changed {
     /// The number of its type, or `ABSENT`. Earlier releases omit it.
     #[prost(uint32, optional, tag = 3)]
     kind: Option<u32>,
+    /// As in [`Content`].
+    #[prost(uint64, optional, tag = 4)]
+    pub elements: Option<u64>,
+    /// Waiters with later tickets come after those of another shard.
+    #[prost(uint64, optional, tag = 5)]
+    pub last_ticket: Option<u64>,
 }
 
 impl Changed {
     const ABSENT: u32 = u32::MAX;
 
-    pub fn new(key: &Key, found: Option<Type>) -> Changed {
-        let kind = Some(found.map_or(Changed::ABSENT, |kind| kind as u32));
-        Changed { db: key.db().into(), name: key.name.clone(), kind }
+    pub fn new(key: &Key, found: Option<Content>, last_ticket: Option<u64>) -> Changed {
+        let kind = Some(found.map_or(Changed::ABSENT, |found| found.kind as u32));
+        let elements = found.and_then(|found| found.elements);
+        Changed { db: key.db().into(), name: key.name.clone(), kind, elements, last_ticket }
+    }
+
+    /// `None` if the key is absent, or its owner has not said.
+    pub fn known_type(&self) -> Option<Type> {
+        Type::of_tag(u8::try_from(self.kind?).ok()?)
     }
 
     pub fn key(&self) -> Key {
@@ -132,6 +155,24 @@ impl Changed {
     pub fn is_absent(&self) -> bool {
         self.kind == Some(Changed::ABSENT)
     }
+}
+
+/// What a coordinator's waiters need of a key after a `Wake`.
+#[derive(Clone, prost::Message)]
+pub(super) struct Woken {
+    #[prost(message, required, tag = 1)]
+    pub key: Key,
+    /// The place at which it wants another `Wake`, even if the key does not change.
+    #[prost(uint64, optional, tag = 2)]
+    pub next: Option<u64>,
+    /// The ticket of its oldest waiter.
+    #[prost(uint64, optional, tag = 3)]
+    pub oldest: Option<u64>,
+    #[prost(bool, tag = 4)]
+    pub reads_streams: bool,
+    /// Whether one reads for a consumer group.
+    #[prost(bool, tag = 5)]
+    pub writes: bool,
 }
 
 /// Asks for a page of a renamed collection.
@@ -204,6 +245,15 @@ pub(super) struct Lock {
     /// The keys whose next change is reported by `Wake`.
     #[prost(message, repeated, tag = 10)]
     pub awaited: Vec<Key>,
+    /// No command that awaits them reads a stream.
+    #[prost(bool, tag = 11)]
+    pub awaits_only_pops: bool,
+    /// The oldest ticket of its commands, if they were woken.
+    #[prost(uint64, optional, tag = 12)]
+    pub ticket: Option<u64>,
+    /// Whether it may take keys that are reserved for a blocked command.
+    #[prost(bool, tag = 13)]
+    pub ignores_reservations: bool,
 }
 
 /// Registers watches under the locks, or checks them.
@@ -243,6 +293,9 @@ pub(super) struct Granted {
     /// A watched key has changed, or the watches could not be registered.
     #[prost(bool, tag = 6)]
     pub has_failed_watch: bool,
+    /// The records show all changes that wakes with lower IDs report. Present if the lock awaits keys.
+    #[prost(message, optional, tag = 7)]
+    pub covers_wakes: Option<TransactionId>,
 }
 
 /// Asks for a vote.
@@ -256,6 +309,9 @@ pub(super) struct Prepare {
     /// The encoded `Changes` for the prepare record; `None` if the transaction logs nothing.
     #[prost(bytes = "bytes", optional, tag = 3)]
     pub changes: Option<Bytes>,
+    /// The ticket of the coordinator's oldest waiter for the grant's awaited keys, or `NO_WAITER`. Absent if it is not known.
+    #[prost(uint64, optional, tag = 4)]
+    pub oldest_waiter: Option<u64>,
 }
 
 impl Message {

@@ -39,10 +39,9 @@ mod subscriptions;
 mod tests;
 mod transfer;
 mod votes;
+mod wakes;
 
-pub use held::Wake;
 pub use mail::Outbox;
-pub use subscriptions::renews_subscriptions;
 
 use super::{AppliedState, Context, Proposer, Queue, Step};
 use crate::io::Task;
@@ -164,9 +163,9 @@ impl<R: Clone> Transactions<R> {
     }
 
     /// Sends the round's messages.
-    pub fn flush(&mut self, watches: &mut Watches, cx: &mut Context<'_, R>) {
-        self.mail.unwatch_ended(watches, cx.state.node);
-        self.mail.outbox.flush(cx);
+    pub fn flush(&mut self, proposer: &mut Proposer<R>, cx: &mut Context<'_, R>) {
+        self.mail.unwatch_ended(&mut proposer.watches, cx.state.node);
+        self.mail.outbox.flush(proposer.evaluations(), cx);
     }
 
     /// Whether the next step may grant or confirm locks, and so must know whether the shard is sealed.
@@ -192,6 +191,7 @@ impl<R: Clone> Transactions<R> {
         cx: &mut Context<'_, R>,
     ) -> Result<Progress, EngineError> {
         self.participant.unpin(proposer, cx);
+        proposer.advance_order(self.mail.others_order);
         let progress = if let Some((_, message)) = self.mail.inbox.front() {
             if !cx.conditions.is_offloaded && (message.is_large() || cx.conditions.defers_background()) {
                 self.is_deferred = true;
@@ -227,20 +227,25 @@ impl<R: Clone> Transactions<R> {
             Some(Body::Commit(())) => participant.resolve(id, true, mail, proposer, cx)?,
             Some(Body::Abort(())) => participant.resolve(id, false, mail, proposer, cx)?,
             Some(Body::Unwatch(watcher)) => proposer.watches.unwatch(watcher.into()),
-            Some(Body::Pass(passed)) => participant.subscriptions.end_turns(|key, _| *key == passed),
+            Some(Body::Pass(passed)) => participant.subscriptions.passed(&passed, from, &mut proposer.overlay.locks),
             Some(
-                answer @ (Body::Granted(_) | Body::Queued(()) | Body::Stuck(_) | Body::Lost(()) | Body::Refused(())),
+                answer @ (Body::Granted(_)
+                | Body::Queued(())
+                | Body::Deferred(())
+                | Body::Stuck(_)
+                | Body::Lost(())
+                | Body::Refused(())),
             ) => coordinator.lock_answered(id, from, round, answer, mail, proposer, cx),
             Some(Body::Vote(is_yes)) => self.count_vote(id, from, is_yes, is_sealed, proposer, cx)?,
             Some(Body::Decided(())) => coordinator.announce_commit(id, mail, cx.now),
             Some(Body::Installed(())) => coordinator.installed(id, from),
             Some(Body::Inquire(is_prepared)) => coordinator.inquired(id, from, round, is_prepared, mail, proposer, cx),
-            Some(Body::Wake(changed)) => coordinator.woken(id, from, &changed, mail, proposer),
-            Some(Body::Woken(key)) => participant.subscriptions.acknowledged(&key, from, id),
+            Some(Body::Wake(changed)) => self.woken(id, from, &changed, proposer, cx),
+            Some(Body::Woken(woken)) => participant.subscriptions.acknowledged(&woken, from, id, proposer.next_order()),
             Some(Body::Renew(renewed)) => {
+                let order = proposer.next_order();
                 for key in renewed.keys.iter().filter(|key| key.is_in(cx.handle().slots())) {
-                    let ticket = proposer.next_order();
-                    participant.subscriptions.renew(key, from, ticket, &mut proposer.blocked.awaited, cx.now);
+                    participant.subscriptions.renew(key, from, order, &mut proposer.blocked.awaited, cx.now);
                 }
             }
             Some(Body::Read(_) | Body::Stage(_)) => {
@@ -304,9 +309,8 @@ impl<R: Clone> Transactions<R> {
         for session in coordinator.expire_sessions(mail, proposer, cx) {
             participant.queue.remove_session(session);
         }
-        coordinator.sessions.pass_overdue_wakes(cx.now);
         participant.queue.tick(cx.now);
-        participant.subscriptions.expire(&mut proposer.blocked.awaited, cx.now);
+        participant.subscriptions.expire(&mut proposer.blocked.awaited, &mut proposer.overlay.locks, cx.now);
         if evaluates {
             participant.tick(mail, &mut proposer.overlay.locks, cx);
             participant.queue.give_up_stuck(|id, obstacle| coordinator.sessions.fail_if_outlasted(id, obstacle, cx));

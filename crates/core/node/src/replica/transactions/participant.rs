@@ -12,7 +12,7 @@ use super::obstacles::Obstacle;
 use super::subscriptions::Subscriptions;
 use crate::replica::{Context, Proposer, Step};
 use command::{SessionId, SlotRange};
-use state::cross_shard::{LockSet, Locks, TransactionId};
+use state::cross_shard::{Key, LockSet, Locks, TransactionId};
 use state::{Env, WatchOutcome};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -57,6 +57,8 @@ struct Grant {
     hold: Duration,
     /// The versions of the copies that were staged under it, by their future Meta keys.
     copies: BTreeMap<Vec<u8>, u64>,
+    /// The keys to which it has subscribed under an exclusive lock.
+    awaited: Vec<Key>,
 }
 
 impl Participant {
@@ -77,6 +79,7 @@ impl Participant {
             self.grants.len() + self.prepared.len(),
             "every grant and record has its locks"
         );
+        self.subscriptions.check_invariants(locks);
     }
 
     /// Votes against all changes for some time, unless a prepared transaction is stuck. Returns whether none is prepared.
@@ -130,8 +133,10 @@ impl Participant {
         if prepared.contains_key(&id) || held.map(|grant| grant.round).or(queued) > Some(round) {
             return Ok(());
         }
-        let continues = held.is_some_and(|grant| grant.round == round || lock.extends == Some(grant.number));
         let wanted = lock.needs.locks(lock.is_exclusive);
+        let is_reserved = !lock.ignores_reservations && proposer.overlay.locks.is_reserved(&wanted);
+        let continues =
+            held.is_some_and(|grant| grant.round == round || (lock.extends == Some(grant.number) && !is_reserved));
         let answer = if lock.slots() != cx.handle().slots()
             || cx.handle().awaits_slots()
             || cx.handle().is_restoring()
@@ -139,20 +144,20 @@ impl Participant {
         {
             Body::Refused(())
         } else if queued == Some(round) {
-            self.queue.answer(&wanted, cx.handle(), cx.now)
+            self.queue.answer(id, cx.handle(), cx.now)
         } else if continues && proposer.overlay.locks.admits(&wanted, Some(id)) {
             return self.grant(id, round, &lock, &wanted, mail, proposer, cx);
         } else {
             self.release_grant(id, round, &mut proposer.overlay.locks);
             if lock.extends.is_some() {
                 Body::Lost(())
-            } else if proposer.overlay.locks.admits(&wanted, None) && self.queue.admits(&wanted) {
+            } else if !is_reserved && proposer.overlay.locks.admits(&wanted, None) && self.queue.admits(&wanted) {
                 return self.grant(id, round, &lock, &wanted, mail, proposer, cx);
             } else {
                 let until = cx.now + Duration::from_millis(lock.hold_ms.into());
-                let answer = self.queue.answer(&wanted, cx.handle(), cx.now);
-                self.queue.wait(wanted, Owner::Transaction(id, round, Box::new(lock)), until, cx.handle());
-                answer
+                let owner = Owner::Transaction(id, round, Box::new(lock));
+                self.queue.wait(wanted, owner, until, &proposer.overlay.locks, cx);
+                self.queue.answer(id, cx.handle(), cx.now)
             }
         };
         mail.send(id.coordinator(), Message::of_round(id, round, answer));
@@ -179,6 +184,7 @@ impl Participant {
             asked_at: cx.now,
             hold,
             copies: BTreeMap::new(),
+            awaited: Vec::new(),
         };
         let grant = self.grants.entry(id).or_insert_with(new);
         (grant.round, grant.asked_at) = (round, cx.now);
@@ -209,21 +215,32 @@ impl Participant {
         if lock.follows_proposals || lock.watch.as_ref().is_some_and(|watch| !watch.is_check) {
             observed = proposer.newest_proposal();
         }
-        for key in &lock.awaited {
-            let ticket = proposer.next_order();
-            self.subscriptions.subscribe(key, id.coordinator(), ticket, &mut proposer.blocked.awaited, cx.now);
-        }
+        let covers_wakes = (!lock.awaited.is_empty()).then(|| {
+            let order = proposer.next_order();
+            self.subscriptions.subscribe(lock, id.coordinator(), order, &mut proposer.blocked.awaited, cx.now);
+            TransactionId::new(mail.shard, proposer.term, order)
+        });
         let may_pin = self.may_pin(cx.now);
         let grant = self.grants.get_mut(&id).expect("it was just acquired");
         grant.expiry.note(lock, records.due_ms);
+        if lock.is_exclusive {
+            grant.awaited.extend(lock.awaited.iter().map(|key| Key::new(key.db(), &key.name)));
+        }
         if may_pin {
             grant.expiry.pin_if_due(id, lock, env.now_ms, proposer, cx);
         }
         // A writer is likely to log its votes anyway, so it need not wait.
         let is_unapplied = observed.is_some() && lock.is_exclusive;
         let is_disk_full = cx.conditions.is_disk_full();
-        let granted =
-            Granted { grant: grant.number, records, time_ms: env.now_ms, is_unapplied, is_disk_full, has_failed_watch };
+        let granted = Granted {
+            grant: grant.number,
+            records,
+            time_ms: env.now_ms,
+            is_unapplied,
+            is_disk_full,
+            has_failed_watch,
+            covers_wakes,
+        };
         let message = Message::of_round(id, round, Body::Granted(granted));
         match observed.filter(|_| !lock.is_exclusive) {
             Some(sequence) => mail.send_when_applied(sequence, id.coordinator(), message),
@@ -262,7 +279,7 @@ impl Participant {
 
     fn unlock(&mut self, id: TransactionId, locks: &mut Locks) {
         let released = locks.release(id);
-        self.subscriptions.end_turns(|key, _| released.has_key(&key.name));
+        self.subscriptions.unlocked(&released, id.coordinator(), locks);
         self.queue.is_due = true;
     }
 
@@ -296,6 +313,10 @@ impl Participant {
         cx: &mut Context<'_, R>,
     ) {
         let (to, yes) = (id.coordinator(), Message::new(id, Body::Vote(true)));
+        let grant = self.grants.get(&id).filter(|grant| grant.number == prepare.grant);
+        if let Some((grant, oldest)) = grant.zip(prepare.oldest_waiter) {
+            self.subscriptions.move_to(oldest, &grant.awaited, to, &mut proposer.blocked.awaited);
+        }
         if self.prepared.contains_key(&id) {
             mail.send_when_logged(to, yes, proposer, cx);
         } else if !self.confirms(id, &prepare, is_sealed, cx) {

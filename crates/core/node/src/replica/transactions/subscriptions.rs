@@ -1,80 +1,81 @@
-//! Blocking commands over keys of other shards. The command waits in its coordinator's wait queue, and runs as a transaction again
-//! when one of those shards reports a change.
+//! The owner's side of blocking commands over keys of other shards; [`wakes`](super::wakes) is the coordinator's.
 //!
 //! A subscription is made under the key's lock, so no change falls between the read and it. It is not replicated, and a `Wake` may be
 //! lost, so the coordinator renews it every second. A renewal repeats the `Wake` until one is acknowledged; a new subscription needs one
 //! too, since it may replace one that was lost with a leader.
 //!
-//! A subscribing shard has a place among the key's own waiters. When that place comes up, later waiters leave the key alone for one
-//! *turn*: until a transaction has locked and released it, or the shard passes. The shard then goes to the back, so nobody starves.
+//! A subscribing shard has the place of its oldest waiter among the key's own waiters. When that place comes up, the shard gets a
+//! *turn*: later waiters and other writers leave the key alone until a transaction of that shard has released it, or the shard passes.
+//!
+//! Invariants:
+//! - Places decide only the order. Every change of a key makes all its subscribers due, wherever they stand.
+//! - The lock table reserves exactly the keys whose turns say so.
 
 use super::Transactions;
-use super::attempt::Shards;
-use super::held::Wake;
 use super::mail::Mail;
-use super::message::{Body, Changed, Keys, Message};
-use crate::replica::Proposer;
-use crate::replica::proposer::WaitQueue;
-use crate::shared::ShardHandle;
+use super::message::{Body, Changed, Lock, Message, NO_WAITER, Woken};
+use super::wakes::{RENEWAL, renews_subscriptions};
+use crate::replica::{Context, Proposer};
 use bytes::Bytes;
-use cluster::Feature;
-use command::{SessionId, SlotRange, slot_of};
-use state::Awaited;
-use state::cross_shard::{Key, TransactionId};
+use state::cross_shard::{Key, LockSet, Locks, TransactionId};
 use state::records::Type;
+use state::{Awaited, Content};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use stdx::{Mono, ShardId};
 
-pub(super) const RENEWAL: Duration = Duration::from_secs(1);
 const LIFETIME: Duration = RENEWAL.saturating_mul(3);
-/// A renewal takes one step of the key's leader, so it names no more keys.
-const RENEWED_KEYS_MAX: usize = 1_024;
-const TURN_MAX: Duration = Duration::from_millis(200);
+pub(super) const TURN_MAX: Duration = Duration::from_millis(200);
 
 #[derive(Default)]
 pub struct Subscriptions {
     by_key: BTreeMap<Key, BTreeMap<ShardId, Subscriber>>,
-    /// When the turn at each key times out.
-    turns: BTreeMap<Key, Mono>,
-    /// Keys whose turn has ended, and whose waiters have not been served since.
+    turns: BTreeMap<Key, Turn>,
+    /// The keys at which a turn has timed out, and until when their turns hold no writer back.
+    slow: BTreeMap<Key, Mono>,
+    /// Keys that have not changed, but whose waiters are to be served again.
     freed: Vec<Key>,
+    /// A key was reserved or freed since the lock queue was last served.
+    pub has_changed_reservations: bool,
     /// When the subscriptions that were not renewed are next removed.
     sweep_at: Mono,
 }
 
-struct Subscriber {
-    /// The shard's place, as in the wait queue.
-    ticket: u64,
-    asked_at: Mono,
-    state: State,
-    /// The latest `Wake`, until it is acknowledged. Before the first, an ID that none has.
-    unacknowledged: Option<TransactionId>,
+struct Turn {
+    shard: ShardId,
+    until: Mono,
+    /// Whether writers wait for it.
+    reserves: bool,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum State {
-    Waiting,
-    /// The key has changed.
-    Due,
-    /// The shard got a turn, and has not subscribed again.
-    Woken,
+struct Subscriber {
+    /// No later than the ticket of the shard's oldest waiter.
+    place: u64,
+    /// The place at which it is to be told of the key's content.
+    due: Option<u64>,
+    asked_at: Mono,
+    /// The latest `Wake`, until it is acknowledged. Before the first, an ID that none has.
+    unacknowledged: Option<TransactionId>,
+    /// It has not answered during a turn, and gets no other until it is heard from.
+    is_silent: bool,
+    /// Whether a waiter reads a stream, which may end its wait by being deleted.
+    reads_streams: bool,
+    /// Whether a waiter may change the key, as the reader of a consumer group does.
+    writes: bool,
+}
+
+impl Subscriber {
+    fn make_due(&mut self, place: u64) {
+        self.due = Some(self.due.map_or(place, |due| due.min(place)));
+    }
 }
 
 impl Subscriptions {
-    pub fn end_turns(&mut self, has_ended: impl Fn(&Key, Mono) -> bool) {
-        self.turns.retain(|key, until| {
-            let is_over = has_ended(key, *until);
-            self.freed.extend(is_over.then(|| key.clone()));
-            !is_over
-        });
-    }
-
     fn subscriber(
         &mut self,
         key: &Key,
         shard: ShardId,
-        ticket: u64,
+        place: u64,
         awaited: &mut Awaited,
         now: Mono,
     ) -> &mut Subscriber {
@@ -83,33 +84,66 @@ impl Subscriptions {
             awaited.add(key.db(), &key.name);
             BTreeMap::new()
         });
-        let new =
-            Subscriber { ticket, asked_at: now, state: State::Waiting, unacknowledged: Some(TransactionId::default()) };
-        let subscriber = subscribers.entry(shard).or_insert(new);
-        subscriber.asked_at = now;
+        let subscriber = subscribers.entry(shard).or_insert(Subscriber {
+            place,
+            due: None,
+            asked_at: now,
+            unacknowledged: Some(TransactionId::default()),
+            is_silent: false,
+            reads_streams: false,
+            writes: false,
+        });
+        (subscriber.asked_at, subscriber.is_silent) = (now, false);
         subscriber
     }
 
-    pub(super) fn subscribe(&mut self, key: &Key, coordinator: ShardId, ticket: u64, awaited: &mut Awaited, now: Mono) {
-        let subscriber = self.subscriber(key, coordinator, ticket, awaited, now);
-        if subscriber.state == State::Woken {
-            subscriber.state = State::Waiting;
+    /// Subscribes a coordinator to the keys that its lock awaits. `order` is the place of a command that blocks now.
+    pub(super) fn subscribe(&mut self, lock: &Lock, shard: ShardId, order: u64, awaited: &mut Awaited, now: Mono) {
+        let place = lock.ticket.unwrap_or(order);
+        for key in &lock.awaited {
+            let subscriber = self.subscriber(key, shard, place, awaited, now);
+            subscriber.place = subscriber.place.min(place);
+            subscriber.reads_streams |= !lock.awaits_only_pops;
+            subscriber.writes |= lock.is_exclusive;
         }
     }
 
     /// Keeps a subscription, and wakes its shard if that may have missed a change.
-    pub(super) fn renew(&mut self, key: &Key, coordinator: ShardId, ticket: u64, awaited: &mut Awaited, now: Mono) {
-        let subscriber = self.subscriber(key, coordinator, ticket, awaited, now);
-        // A shard that was woken hears of no change until it subscribes again.
-        if subscriber.unacknowledged.is_some() || subscriber.state == State::Woken {
-            subscriber.state = State::Due;
+    pub(super) fn renew(&mut self, key: &Key, shard: ShardId, order: u64, awaited: &mut Awaited, now: Mono) {
+        let subscriber = self.subscriber(key, shard, order, awaited, now);
+        if subscriber.unacknowledged.is_some() || subscriber.due.is_some() {
+            subscriber.make_due(subscriber.place);
             self.freed.push(Key::new(key.db(), &key.name));
         }
     }
 
-    pub(super) fn acknowledged(&mut self, key: &Key, coordinator: ShardId, wake: TransactionId) {
-        if let Some(subscriber) = self.by_key.get_mut(key).and_then(|subscribers| subscribers.get_mut(&coordinator)) {
-            subscriber.unacknowledged.take_if(|latest| *latest == wake);
+    /// Takes the answer to a `Wake`.
+    pub(super) fn acknowledged(&mut self, woken: &Woken, shard: ShardId, wake: TransactionId, order: u64) {
+        let subscriber = self.by_key.get_mut(&woken.key).and_then(|subscribers| subscribers.get_mut(&shard));
+        let Some(subscriber) = subscriber.filter(|it| it.unacknowledged == Some(wake)) else { return };
+        (subscriber.unacknowledged, subscriber.is_silent) = (None, false);
+        subscriber.place = woken.oldest.unwrap_or(order);
+        subscriber.reads_streams |= woken.reads_streams;
+        subscriber.writes |= woken.writes;
+        woken.next.into_iter().for_each(|next| subscriber.make_due(next));
+        if subscriber.due.is_some() {
+            self.freed.push(Key::new(woken.key.db(), &woken.key.name));
+        }
+    }
+
+    /// Takes the ticket of a shard's oldest waiter for keys that it has locked exclusively, so that no other can have blocked since.
+    pub(super) fn move_to(&mut self, oldest: u64, keys: &[Key], shard: ShardId, awaited: &mut Awaited) {
+        for key in keys {
+            let Some(subscribers) = self.by_key.get_mut(key) else { continue };
+            if oldest == NO_WAITER {
+                subscribers.remove(&shard);
+            } else if let Some(subscriber) = subscribers.get_mut(&shard) {
+                (subscriber.place, subscriber.due) = (oldest, subscriber.due.map(|_| oldest));
+            }
+            if subscribers.is_empty() {
+                self.by_key.remove(key);
+                awaited.remove(key.db(), &key.name);
+            }
         }
     }
 
@@ -122,51 +156,106 @@ impl Subscriptions {
         };
         if !by_key.is_empty() {
             let subscribers = by_key.get_mut(&Key::new(db, &name)).into_iter().flat_map(BTreeMap::values_mut);
-            subscribers.filter(|it| it.state == State::Waiting).for_each(|it| it.state = State::Due);
+            subscribers.for_each(|subscriber| subscriber.make_due(subscriber.place));
         }
         Some((db, name))
     }
 
     /// Wakes the subscribers that come before the local waiter with `ticket`. Returns whether that waiter must wait for a turn to end.
-    /// `next_ticket` also returns the leader's term.
-    pub(super) fn wake(
+    fn wake<R: Clone>(
         &mut self,
         key: &Key,
-        found: Option<Type>,
+        found: Option<Content>,
         ticket: Option<u64>,
-        mut next_ticket: impl FnMut() -> (u64, u64),
         mail: &mut Mail,
-        now: Mono,
+        proposer: &mut Proposer<R>,
+        cx: &Context<'_, R>,
     ) -> bool {
-        let exists = found.is_some();
         while !self.turns.contains_key(key) {
-            let subscribers = self.by_key.get_mut(key).into_iter().flatten();
-            let due =
-                subscribers.filter(|(_, it)| it.state == State::Due && ticket.is_none_or(|ticket| it.ticket < ticket));
-            let Some((&to, subscriber)) = due.min_by_key(|(_, it)| it.ticket) else { return false };
-            subscriber.state = if exists { State::Woken } else { State::Waiting };
-            let (term, next) = next_ticket();
-            let wake = *subscriber.unacknowledged.insert(TransactionId::new(mail.shard, term, next));
-            if exists {
-                subscriber.ticket = next;
-                self.begin_turn(key.clone(), now);
+            let Some(subscribers) = self.by_key.get_mut(key) else { return false };
+            let due = subscribers.iter().filter_map(|(shard, it)| Some((it.due.filter(|_| !it.is_silent)?, *shard)));
+            let Some((_, to)) = due.clone().min().filter(|(place, _)| ticket.is_none_or(|ticket| *place <= ticket))
+            else {
+                return false;
+            };
+            let last_ticket = due.filter(|(_, shard)| *shard != to).map(|(place, _)| place).chain(ticket).min();
+            let subscriber = subscribers.get_mut(&to).expect("it is due");
+            subscriber.due = None;
+            if found.is_none() && !subscriber.reads_streams && subscriber.unacknowledged.is_none() {
+                continue;
             }
-            mail.send(to, Message::new(wake, Body::Wake(Changed::new(key, found))));
+            let (order, is_answered) = (proposer.next_order(), renews_subscriptions(cx.handle()));
+            let wake = *subscriber.unacknowledged.insert(TransactionId::new(mail.shard, proposer.term, order));
+            if !is_answered {
+                // An earlier release reports no places, so its shards take turns in a circle.
+                subscriber.place = order;
+            }
+            let has_takers =
+                |found: Content| found.elements.is_some() || (found.kind == Type::Stream && subscriber.writes);
+            // All readers of a stream run in one turn, since those that get nothing keep their places.
+            let last_ticket = last_ticket.filter(|_| is_answered && found.is_some_and(|it| it.elements.is_some()));
+            let reserves = is_answered && found.is_some_and(has_takers);
+            mail.send(to, Message::new(wake, Body::Wake(Changed::new(key, found, last_ticket))));
+            if found.is_some() {
+                self.begin_turn(key, to, reserves, &mut proposer.overlay.locks, cx.now);
+            }
         }
         true
     }
 
-    /// Keeps a key's waiters back for a transaction that is about to lock it.
-    pub fn begin_turn(&mut self, key: Key, now: Mono) {
-        self.turns.insert(key, now + TURN_MAX);
+    fn begin_turn(&mut self, key: &Key, shard: ShardId, reserves: bool, locks: &mut Locks, now: Mono) {
+        let reserves = reserves && !self.slow.contains_key(key);
+        if reserves {
+            locks.reserve(&key.name);
+            self.has_changed_reservations = true;
+        }
+        let earlier = self.turns.insert(key.clone(), Turn { shard, until: now + TURN_MAX, reserves });
+        assert!(earlier.is_none(), "a key has one turn at a time");
     }
 
-    pub(super) fn expire(&mut self, awaited: &mut Awaited, now: Mono) {
-        self.end_turns(|_, until| now >= until);
+    fn end_turns(&mut self, locks: &mut Locks, has_ended: impl Fn(&Key, &Turn) -> bool) {
+        self.turns.retain(|key, turn| {
+            let is_over = has_ended(key, turn);
+            if is_over && turn.reserves {
+                locks.unreserve(&key.name);
+                self.has_changed_reservations = true;
+            }
+            self.freed.extend(is_over.then(|| key.clone()));
+            !is_over
+        });
+    }
+
+    /// A transaction of `shard` has released these locks.
+    pub(super) fn unlocked(&mut self, released: &LockSet, shard: ShardId, locks: &mut Locks) {
+        self.end_turns(locks, |key, turn| turn.shard == shard && released.has_key(&key.name));
+    }
+
+    /// No waiter of `shard` takes its turn at a key.
+    pub(super) fn passed(&mut self, passed: &Key, shard: ShardId, locks: &mut Locks) {
+        self.end_turns(locks, |key, turn| turn.shard == shard && key == passed);
+    }
+
+    /// Ends the overdue turns, whose shards go to the back, and the subscriptions that were not renewed.
+    pub(super) fn expire(&mut self, awaited: &mut Awaited, locks: &mut Locks, now: Mono) {
+        let is_taken = |key: &Key, turn: &Turn| {
+            locks.iter().any(|(id, held)| id.coordinator() == turn.shard && held.has_key(&key.name))
+        };
+        for (key, turn) in self.turns.iter_mut().filter(|(_, turn)| now >= turn.until) {
+            if is_taken(key, turn) {
+                turn.until = now + TURN_MAX;
+                continue;
+            }
+            self.slow.insert(key.clone(), now + LIFETIME);
+            if let Some(it) = self.by_key.get_mut(key).and_then(|subscribers| subscribers.get_mut(&turn.shard)) {
+                (it.place, it.due, it.is_silent) = (u64::MAX, it.due.map(|_| u64::MAX), it.unacknowledged.is_some());
+            }
+        }
+        self.end_turns(locks, |_, turn| now >= turn.until);
         if now < self.sweep_at {
             return;
         }
         self.sweep_at = now + RENEWAL;
+        self.slow.retain(|_, until| now < *until);
         self.by_key.retain(|key, subscribers| {
             subscribers.retain(|_, subscriber| now.since(subscriber.asked_at) < LIFETIME);
             if subscribers.is_empty() {
@@ -175,45 +264,10 @@ impl Subscriptions {
             !subscribers.is_empty()
         });
     }
-}
 
-/// Whether all shards take renewals. Otherwise a blocked command runs again at their interval.
-pub fn renews_subscriptions(handle: &ShardHandle) -> bool {
-    handle.map().is_some_and(|map| map.cluster_version.allows(Feature::SubscriptionRenewals))
-}
-
-/// The coordinator's side: it renews one subscription for each key, however many commands wait for it.
-#[derive(Default)]
-pub(super) struct Renewals {
-    due_at: Mono,
-    /// This shard's slots at the last tick.
-    slots: Option<SlotRange>,
-}
-
-impl Renewals {
-    pub fn tick<R>(&mut self, own: SlotRange, shards: &Shards, blocked: &mut WaitQueue<R>, mail: &mut Mail, now: Mono) {
-        // A key that has come here may have changed on its way.
-        if self.slots.replace(own) != Some(own) {
-            blocked.touch_all();
-        }
-        if now < self.due_at {
-            return;
-        }
-        self.due_at = now + RENEWAL;
-        let mut by_shard = BTreeMap::<ShardId, Vec<Key>>::new();
-        for (db, name) in blocked.keys() {
-            let slot = slot_of(name);
-            if let Some((shard, _)) =
-                shards.iter().find(|(_, slots)| slots.contains(slot)).filter(|_| !own.contains(slot))
-            {
-                by_shard.entry(*shard).or_default().push(Key::new(db, name));
-            }
-        }
-        for (shard, keys) in by_shard {
-            for keys in keys.chunks(RENEWED_KEYS_MAX).map(<[Key]>::to_vec) {
-                mail.send(shard, Message::new(TransactionId::default(), Body::Renew(Keys { keys })));
-            }
-        }
+    pub(super) fn check_invariants(&self, locks: &Locks) {
+        let reserving = self.turns.values().filter(|turn| turn.reserves).count();
+        assert_eq!(locks.reservations(), reserving, "a key is reserved only for a turn");
     }
 }
 
@@ -227,58 +281,17 @@ impl<R: Clone> Transactions<R> {
     pub fn wake_subscribers(
         &mut self,
         key: &Key,
-        found: Option<Type>,
+        found: Option<Content>,
         ticket: Option<u64>,
         proposer: &mut Proposer<R>,
-        now: Mono,
+        cx: &Context<'_, R>,
     ) -> bool {
-        let term = proposer.term;
-        self.participant.subscriptions.wake(key, found, ticket, || (term, proposer.next_order()), &mut self.mail, now)
+        self.participant.subscriptions.wake(key, found, ticket, &mut self.mail, proposer, cx)
     }
 
-    /// Has a session's blocking command pass on `wake`, unless it blocks again within a turn. Returns whether the session is held.
-    pub fn pass_wake_after(&mut self, session: SessionId, wake: Wake, now: Mono) -> bool {
-        let held = self.coordinator.sessions.held.get_mut(&session).filter(|held| held.ticket.is_some());
-        held.map(|held| held.passes_wake = Some((wake, now + TURN_MAX))).is_some()
-    }
-
-    /// A wake that was passed on.
-    #[inline]
-    pub fn next_passed_wake(&mut self) -> Option<Wake> {
-        self.coordinator.sessions.passed_wakes.pop()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::replica::transactions::Outbox;
-
-    const SHARD: ShardId = ShardId(1);
-
-    #[test]
-    fn a_renewal_wakes_until_the_latest_wake_is_acknowledged() {
-        let (subscriptions, awaited) = (&mut Subscriptions::default(), &mut Awaited::default());
-        let (mail, key, mut tickets) = (&mut Mail::new(SHARD, Outbox::default()), Key::new(0, b"k"), 0..);
-        let mut renew = |subscriptions: &mut Subscriptions, is_written| {
-            if is_written {
-                awaited.touch(0, b"k");
-            } else {
-                subscriptions.renew(&key, SHARD, 0, awaited, Mono(0));
-            }
-            while subscriptions.next_to_serve(awaited).is_some() {
-                subscriptions.wake(&key, None, None, || (1, tickets.next().unwrap()), mail, Mono(0));
-            }
-            mail.inbox.pop_front().map(|(_, message)| message.id)
-        };
-        let first = renew(subscriptions, false).expect("an earlier leader may have missed a write");
-        subscriptions.acknowledged(&key, SHARD, first);
-        assert_eq!(renew(subscriptions, false), None);
-
-        assert!(renew(subscriptions, true).is_some());
-        subscriptions.acknowledged(&key, SHARD, first);
-        let repeated = renew(subscriptions, false).expect("the wake was lost");
-        subscriptions.acknowledged(&key, SHARD, repeated);
-        assert_eq!(renew(subscriptions, false), None);
+    /// Gives this shard a turn at its own key, for a waiter that has begun a transaction.
+    pub fn begin_own_turn(&mut self, key: &Key, proposer: &mut Proposer<R>, cx: &Context<'_, R>) {
+        let (reserves, locks) = (renews_subscriptions(cx.handle()), &mut proposer.overlay.locks);
+        self.participant.subscriptions.begin_turn(key, self.mail.shard, reserves, locks, cx.now);
     }
 }

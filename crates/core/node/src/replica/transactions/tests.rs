@@ -1,6 +1,7 @@
 mod grown;
 mod transfers;
 mod votes;
+mod wakes;
 
 use super::message::{Lock, Prepare};
 use super::*;
@@ -42,7 +43,7 @@ fn a_participant_votes_after_its_record_is_applied_and_keeps_the_locks_until_the
     let mail = &mut Mail::new(SHARD, Outbox::default());
     let Some(Body::Granted(granted)) = lock(bench, participant, mail, 1, false) else { panic!("the key is free") };
     let changes = Some(Changes::default().encode_to_vec().into());
-    let prepare = Prepare { grant: granted.grant, time_ms: granted.time_ms, changes };
+    let prepare = Prepare { grant: granted.grant, time_ms: granted.time_ms, changes, oldest_waiter: None };
     bench.run(|proposer, cx| participant.vote(id(1), prepare, false, mail, proposer, cx));
     assert!(next(mail).is_none());
     mail.applied(bench.commit().unwrap());
@@ -65,7 +66,7 @@ fn in_a_stream_of_transactions_an_installation_waits_for_the_next_prepare_record
     for number in 1..=3 {
         let Some(Body::Granted(granted)) = lock(bench, participant, mail, number, false) else { panic!("it is free") };
         let changes = Some(Changes::default().encode_to_vec().into());
-        let prepare = Prepare { grant: granted.grant, time_ms: granted.time_ms, changes };
+        let prepare = Prepare { grant: granted.grant, time_ms: granted.time_ms, changes, oldest_waiter: None };
         bench.run(|proposer, cx| participant.vote(id(number), prepare, false, mail, proposer, cx));
         assert!(!is_delayed(bench, participant, mail));
         mail.applied(bench.commit().unwrap());
@@ -84,7 +85,7 @@ fn a_participant_refuses_locks_when_sealed_and_votes_against_a_dropped_grant() {
     assert!(matches!(lock(bench, participant, mail, 1, true), Some(Body::Refused(()))));
     let Some(Body::Granted(granted)) = lock(bench, participant, mail, 2, false) else { panic!("the key is free") };
     participant.drop_grants(None, &mut bench.proposer.overlay.locks);
-    let prepare = Prepare { grant: granted.grant, time_ms: granted.time_ms, changes: None };
+    let prepare = Prepare { grant: granted.grant, time_ms: granted.time_ms, changes: None, oldest_waiter: None };
     bench.run(|proposer, cx| participant.vote(id(2), prepare, false, mail, proposer, cx));
     assert!(matches!(next(mail), Some(Body::Vote(false))));
 }

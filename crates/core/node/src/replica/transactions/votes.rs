@@ -15,9 +15,9 @@
 use super::attempt::{Attempt, Part, Sends};
 use super::coordinator::{Coordinator, TOO_LARGE};
 use super::mail::Mail;
-use super::message::{Body, Message, Prepare};
+use super::message::{Body, Message, NO_WAITER, Prepare};
 use crate::io::Task;
-use crate::replica::proposer::has_timed_out;
+use crate::replica::proposer::{WaitQueue, has_timed_out};
 use crate::replica::{Context, Proposer};
 use bytes::Bytes;
 use prost::Message as _;
@@ -44,7 +44,8 @@ impl Part {
 
     fn ask_vote(&mut self, id: TransactionId, time_ms: u64, changes: Option<Bytes>) -> (ShardId, Message) {
         let grant = self.grant.as_ref().expect("a run has all its grants").grant;
-        let message = Message::new(id, Body::Prepare(Prepare { grant, time_ms, changes }));
+        let prepare = Prepare { grant, time_ms, changes, oldest_waiter: self.oldest_waiter };
+        let message = Message::new(id, Body::Prepare(prepare));
         (self.shard, self.unanswered.insert(message).clone())
     }
 }
@@ -52,6 +53,16 @@ impl Part {
 impl Attempt {
     fn own_part(&self) -> &Part {
         self.part_of(self.id.coordinator()).expect("the coordinator takes part")
+    }
+
+    /// Notes for each shard which commands go on waiting for its keys, once those of this attempt are answered.
+    fn note_waiters<R>(&mut self, blocked: &WaitQueue<R>) {
+        for key in &self.batch.template.awaited {
+            let oldest = blocked.next_of(key.db(), &key.name, 0, |_| true).unwrap_or(NO_WAITER);
+            if let Some(part) = self.parts.values_mut().find(|part| key.is_in(part.slots)) {
+                part.oldest_waiter = Some(part.oldest_waiter.map_or(oldest, |other| other.min(oldest)));
+            }
+        }
     }
 
     /// Asks for the first votes.
@@ -125,6 +136,9 @@ impl<R: Clone> Coordinator<R> {
         if let [(writer, _)] = attempt.batch.members[..] {
             finished.changes.values_mut().for_each(|changes| changes.set_writer(writer));
         }
+        if finished.evaluated.iter().all(|evaluated| evaluated.wait.is_none()) {
+            attempt.note_waiters(&proposer.blocked);
+        }
         let all_block = finished.changes.is_empty()
             && (self.sessions.of_batch(&attempt.batch.members).zip(&finished.evaluated))
                 .all(|(task, evaluated)| only_blocks(task, evaluated, cx.now));
@@ -151,6 +165,6 @@ impl<R: Clone> Coordinator<R> {
             return None;
         }
         let grant = attempt.own_part().grant.as_ref().expect("a run has all its grants").grant;
-        Some(Prepare { grant, time_ms: attempt.time_ms(), changes: is_logged.then(Bytes::new) })
+        Some(Prepare { grant, time_ms: attempt.time_ms(), changes: is_logged.then(Bytes::new), oldest_waiter: None })
     }
 }

@@ -5,6 +5,7 @@ use crate::replica::testing::{Bench, NODE, TERM, command};
 use crate::transaction_stats::TransactionReport;
 use cluster::{ClusterMap, Control, Work};
 use command::{SlotRange, slot_of};
+use state::cross_shard::Key;
 use std::collections::BTreeMap;
 
 pub(super) const TICK_MS: u64 = 20;
@@ -52,8 +53,15 @@ impl Leader {
                     if transactions.holds_session_of(&task) {
                         transactions.hold_behind(task);
                     } else if let Some(task) = transactions.admit(task, proposer, cx) {
-                        transactions.begin(task, None, proposer, cx);
+                        let order = proposer.next_order();
+                        transactions.block_or_begin(order, task, proposer, cx);
                     }
+                }
+                while let Some((db, name)) = transactions.subscriptions().next_to_serve(&mut proposer.blocked.awaited) {
+                    let env = cx.env();
+                    let found = proposer.build(cx, |builder, on| builder.content_of(on, env, &name)).unwrap();
+                    proposer.drop_empty_entry();
+                    transactions.wake_subscribers(&Key::new(db, &name), found, None, proposer, cx);
                 }
                 let progress = transactions.step(true, false, |_, _| Ok(()), queue, proposer, cx).unwrap();
                 transactions.check_invariants(&proposer.overlay.locks);
@@ -61,7 +69,7 @@ impl Leader {
                     break;
                 }
             }
-            transactions.flush(&mut proposer.watches, cx);
+            transactions.flush(proposer, cx);
         });
     }
 

@@ -1,11 +1,7 @@
-//! What a transaction logs at each of its shards, and which blocked commands run one.
+//! What a transaction logs at each of its shards.
 
-use super::Wake;
 use super::grown::{Leader, Namespace, TICK_MS};
-use crate::replica::testing::{NODE, command};
-use cluster::Work;
-use command::{Reply, SessionId};
-use state::cross_shard::Key;
+use command::Reply;
 
 fn indexes(namespace: &Namespace) -> Vec<u64> {
     namespace.leaders.iter().map(|leader| leader.bench.state.applied.index).collect()
@@ -68,25 +64,7 @@ fn a_pop_logs_at_two_shards_and_blocks_without_a_vote() {
 
     let votes = namespace.leaders[1].report().messages;
     assert_eq!(entries(namespace, "BRPOP b c a 0"), [0, 0, 0]);
-    assert_eq!(namespace.leaders[1].report().messages - votes, 1, "only the grant");
+    assert_eq!(namespace.leaders[1].report().messages - votes, 2, "the grant, and the wake for the first renewal");
     assert_eq!(namespace.leaders[0].bench.proposer.blocked.keys().count(), 3);
     assert!(!namespace.leaders.iter().any(is_locked));
-}
-
-#[test]
-fn a_woken_pop_passes_the_wake_on_unless_it_blocks_again() {
-    for (has_job, is_obstructed) in [(false, false), (true, false), (false, true)] {
-        let namespace = &mut Namespace::new();
-        if has_job {
-            namespace.leaders[1].bench.execute("RPUSH c job");
-        }
-        namespace.set_dead(2, is_obstructed);
-        let Leader { bench, transactions, .. } = &mut namespace.leaders[0];
-        let task = bench.task(9, Work::Blocking { command: command("BLPOP b c a 0"), number: 1, waited_ms: 0 });
-        bench.run(|proposer, cx| transactions.begin(task, Some(1), proposer, cx));
-        let wake = Wake { key: Key::new(0, b"c"), pops: 16 };
-        assert!(transactions.pass_wake_after(SessionId { node: NODE, client: 9 }, wake, bench.now));
-        namespace.pass(12 * TICK_MS);
-        assert_eq!(namespace.leaders[0].transactions.next_passed_wake().is_some(), has_job || is_obstructed);
-    }
 }
