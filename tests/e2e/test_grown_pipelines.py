@@ -148,21 +148,53 @@ def wait_until_blocked(client, count):
     proc.wait_for(f"{count} blocked clients", lambda: line in client.call("INFO", "clients"))
 
 
+def block(system, client, number, command, keys):
+    """Returns a connection that waits, behind `number` others."""
+    waiter = Connection(system.nodes[number % system.count].redis)
+    waiter.send(encode(*command))
+    wait_until_blocked(client, number + 1)
+    # A client counts as blocked before its command has reached a leader.
+    client.pipeline([("MULTI",), *(("PERSIST", key) for key in keys), ("EXEC",)])
+    return waiter
+
+
 def test_waiters_of_all_shards_and_nodes_are_served_by_arrival_and_before_later_pops(system, client):
     queue, *others = (tag_for(*system.shards("default")[shard]["slots"], "turns") for shard in range(4))
     first_keys = [others[0], others[0], queue, others[1], others[2], others[0], queue, queue, others[1], others[0]]
-    waiters = [Connection(system.nodes[number % system.count].redis) for number in range(len(first_keys))]
-    for number, (waiter, first) in enumerate(zip(waiters, first_keys, strict=True)):
-        waiter.send(encode("BLPOP", first, queue, 0))
-        wait_until_blocked(client, number + 1)
-        # A client counts as blocked before its command has reached a leader.
-        client.call("DEL", first, queue)
+    waiters = [block(system, client, n, ("BLPOP", key, queue, 0), (key, queue)) for n, key in enumerate(first_keys)]
     for number in range(4):
         assert client.pipeline([("RPUSH", queue, number), ("LPOP", queue)]) == [1, None]
     client.call("RPUSH", queue, *range(4, len(waiters)))
     assert [int(waiter.read()[1]) for waiter in waiters] == list(range(len(waiters)))
     for waiter in waiters:
         waiter.close()
+
+
+@pytest.mark.parametrize(
+    ("taker", "reply"), [(("DEL",), 0), (("LPOP",), None), (("EVAL", "return redis.call('LPOP', KEYS[1])", 1), None)]
+)
+@pytest.mark.parametrize("has_other_key", [False, True])
+def test_a_pipeline_serves_a_waiter_before_it_takes_the_element_back(system, client, taker, reply, has_other_key):
+    queue, other, third = (tag_for(*system.shards("default")[shard]["slots"], "back") for shard in range(3))
+    keys = [other, queue] if has_other_key else [queue]
+    with block(system, client, 0, ("BLPOP", *keys, 0), keys) as waiter:
+        commands = [("SET", third, 1), ("INCR", third), ("RPUSH", queue, "job"), ("INCR", third), (*taker, queue)]
+        assert client.pipeline(commands) == ["OK", 2, 1, 3, reply]
+        assert waiter.read()[1] == b"job"
+
+
+def test_readers_of_a_group_are_served_by_arrival(system, client):
+    a, b, c = (tag_for(*system.shards("default")[shard]["slots"], "group") for shard in range(3))
+    for stream in (a, b, c):
+        client.call("XGROUP", "CREATE", stream, "g", 0, "MKSTREAM")
+    readers = []
+    for number, keys in enumerate([(a, b), (a,), (b, a), (c, a), (b, a), (a,), (a, c)]):
+        read = ("XREADGROUP", "GROUP", "g", number, "COUNT", 1, "BLOCK", 0, "STREAMS", *keys, *">" * len(keys))
+        readers.append(block(system, client, number, read, keys))
+    for number, reader in enumerate(readers, 1):
+        client.call("XADD", a, f"{number}-1", "f", "v")
+        assert reader.read()[0][1][0][0] == b"%d-1" % number
+        reader.close()
 
 
 def test_blocked_clients_run_nothing_and_outlive_the_leader_of_their_key(system, client):

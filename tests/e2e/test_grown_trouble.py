@@ -143,6 +143,7 @@ def test_a_dead_shard_and_its_locks_are_named_and_stop_nothing_else():
         for number in range(20):
             ask(node.redis, "MSET", other, number, free, number)
         assert ask(node.redis, "EVALSHA", digest, 1, free) == 7
+        assert ask(node.redis, "EVAL", "return redis.call('GET', ARGV[1])", 0, other) == b"19"
         for client, (_, error) in zip(clients, doomed, strict=True):
             with client:
                 assert error in str(client.read(raise_errors=False))

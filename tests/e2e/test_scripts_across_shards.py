@@ -1,6 +1,8 @@
 """Scripts and small requests give the same answers on eight shards as on one, at a cost that follows what they use."""
 
+import re
 from concurrent.futures import ThreadPoolExecutor
+from urllib.request import urlopen
 
 import pytest
 
@@ -112,6 +114,24 @@ def test_a_loop_ends_as_it_would_on_true_values(client):
     client.set(B, 10)
     count = f"local s, i = tonumber(redis.call('GET', '{B}')) or 0, 0 while i < 100 do i = i + s end return i"
     assert client.eval(count, 1, A) == 100
+
+
+def runs(node):
+    with urlopen(f"http://127.0.0.1:{node.http}/metrics") as page:
+        return int(re.search(rb"^polder_cross_shard_runs_total (\d+)", page.read(), re.MULTILINE)[1])
+
+
+def test_a_loop_over_a_sorted_set_fetches_its_jobs_together(grown, client):
+    jobs = [f"job:{n:0100}" for n in range(500)]
+    client.mset(dict.fromkeys(jobs, "payload"))
+    client.zadd("schedule", dict.fromkeys(jobs, 1))
+    drain = """local n = 0 while true do
+        local job = redis.call('ZRANGE', 'schedule', 0, 0)[1]
+        if not job then return n end
+        redis.call('ZREM', 'schedule', job) redis.call('RPUSH', 'out:' .. job, redis.call('GET', job)) n = n + 1 end"""
+    before = runs(grown)
+    assert client.eval(drain, 0) == len(jobs)
+    assert runs(grown) - before < len(jobs) / 2
 
 
 def test_a_suspended_script_keeps_its_writes_and_counts(client):

@@ -35,6 +35,11 @@ impl Awaited {
         }
     }
 
+    /// Whether `key` has a waiter.
+    pub(crate) fn has(&self, db: u16, key: &[u8]) -> bool {
+        self.keys.get(&db).is_some_and(|keys| keys.contains_key(key))
+    }
+
     /// The next key that was touched since it was last returned.
     pub fn next_touched(&mut self) -> Option<(u16, Bytes)> {
         let next = self.touched.pop_front()?;

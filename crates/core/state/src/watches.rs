@@ -101,6 +101,11 @@ impl Watches {
         self.recorded.as_ref().map_or(0, |recorded| recorded.order.len())
     }
 
+    /// The keys that were recorded after the first `count`.
+    pub(crate) fn recorded_since(&self, count: usize) -> &[Key] {
+        self.recorded.as_ref().map_or(&[], |recorded| &recorded.order[count..])
+    }
+
     /// Keeps the first `count` of them.
     pub(crate) fn truncate_recorded(&mut self, count: usize) {
         if let Some(Recorded { keys, order }) = self.recorded.as_deref_mut() {

@@ -97,7 +97,21 @@ impl Router<'_> {
             .watching
             .filter(|_| command.spec.has(Trait::UsesWatches))
             .and_then(|watching| table.shards.get(&watching.shard));
-        watching.or_else(|| self.busy_shard(table)).or_else(|| table.shard(self.who.namespace.id, home_slot(command)))
+        watching.or_else(|| self.busy_shard(table)).or_else(|| self.home_shard(command, table))
+    }
+
+    /// The shard of a command's home slot. A script that declares no key passes over shards without a leader.
+    fn home_shard<'a>(&self, command: &Command, table: &'a RouteTable) -> Option<&'a Arc<ShardHandle>> {
+        let (namespace, spec) = (self.who.namespace.id, command.spec);
+        let home = table.shard(namespace, home_slot(command))?;
+        if spec.group == Group::Scripting
+            && spec.has_keys()
+            && home.leader().is_none()
+            && command.first_slot().is_none()
+        {
+            return table.shards_of(namespace).find(|shard| shard.leader().is_some()).or(Some(home));
+        }
+        Some(home)
     }
 
     /// Whether a command needs another shard than the requests in flight, and must wait for them.

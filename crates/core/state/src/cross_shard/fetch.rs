@@ -89,6 +89,9 @@ pub struct Records {
     /// Meta keys that were drawn at random.
     #[prost(bytes = "bytes", repeated, tag = 11)]
     pub(super) samples: Vec<Bytes>,
+    /// The absent keys for which blocked commands wait. Earlier releases omit them.
+    #[prost(message, repeated, tag = 12)]
+    pub(super) awaited: Vec<Key>,
 }
 
 impl ProposalBuilder {
@@ -183,6 +186,9 @@ impl Records {
             if !has_value && record.head.kind == Type::String && record.home()?.is_none() {
                 *value = without_body(value)?;
             }
+        }
+        if value.is_none() && ctx.staging()?.awaited.has(key.db(), &key.name) {
+            self.awaited.push(key.clone());
         }
         self.add(name.record(), key.db(), value);
         Ok(())

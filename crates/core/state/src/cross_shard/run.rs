@@ -3,15 +3,15 @@
 use super::changes::divide;
 use super::speculation::Mode;
 use super::view::FetchedView;
-use super::{Changes, Fetched, Needs, Speculation, Transfer};
+use super::{Changes, Fetched, Key, Needs, Speculation, Transfer, spans_namespace};
 use crate::env::Env;
 use crate::notifications::Notice;
 use crate::overlay::Overlay;
 use crate::proposal::{Evaluated, LeaderContext, ProposalBuilder};
 use crate::{Awaited, Scripts, Watches, dispatch, eviction};
 use access::User;
-use command::{Command, Flag, Reply, SlotRange};
-use std::collections::BTreeMap;
+use command::{Command, Flag, Group, Reply, SlotRange};
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -135,8 +135,17 @@ fn evaluate_all(
     speculation: &Rc<Speculation>,
 ) -> Result<Run, EngineError> {
     let (mut builder, mut evaluated, mut calls_before_transfer) = (ProposalBuilder::new(1), Vec::new(), 0);
+    // The keys that earlier calls have created for blocked commands, which are served only after the batch.
+    let mut promised = BTreeSet::new();
     for call in calls {
+        if call.may_take_from(&promised) {
+            break;
+        }
+        let recorded = on.watches.recorded();
         evaluated.push(call.evaluate(&mut builder, on, speculation)?);
+        let fetched = speculation.fetched.borrow();
+        let is_awaited = |key: &&Key| fetched.shards.values().any(|shard| shard.awaited.contains(key));
+        promised.extend(on.watches.recorded_since(recorded).iter().filter(is_awaited).cloned());
         calls_before_transfer += usize::from(!speculation.has_transfer.get());
         if builder.size() > BATCH_EFFECTS_BYTES {
             break;
@@ -157,6 +166,21 @@ impl Call<'_> {
     pub(super) fn with<'a>(&self, commands: &'a [Command], user: Option<&'a Arc<User>>) -> Call<'a> {
         let Call { is_exec, env, seed, forbids_growth, has_blocked, .. } = *self;
         Call { commands, is_exec, env, user, seed, refusal: self.refusal.clone(), forbids_growth, has_blocked }
+    }
+
+    /// Whether it may remove elements from one of these keys, ahead of the commands that have waited for them.
+    fn may_take_from(&self, keys: &BTreeSet<Key>) -> bool {
+        let may_take = |command: &Command| {
+            let spec = command.spec;
+            let only_adds = matches!(spec.group, Group::List | Group::SortedSet | Group::Stream)
+                && spec.flags.has(Flag::DenyOom)
+                && spec.flags.has(Flag::Fast);
+            let may_use_one = spec.group == Group::Scripting
+                || spans_namespace(command)
+                || command.keys().any(|name| keys.contains(&Key::new(self.env.db, name)));
+            may_use_one && !only_adds && !spec.is_readonly()
+        };
+        !keys.is_empty() && !self.has_blocked && self.commands.iter().any(may_take)
     }
 
     fn evaluate(

@@ -7,12 +7,12 @@ use super::needs::{Key, Listing, Span};
 use super::ranges::Ranges;
 use super::speculation::{Speculation, missed};
 use crate::DATABASES_MAX;
-use crate::records::{self, KeyBuf, Kind, Part, Record, System, keyspace_of_record, slot_of_record};
+use crate::records::{self, KeyBuf, Kind, Part, Record, System, key_hash, keyspace_of_record, slot_of_record};
 use bytes::Bytes;
 use command::SlotRange;
 use std::cell::Ref;
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Bound::{Excluded, Included};
+use std::ops::Bound::{Excluded, Included, Unbounded};
 use storage::{EngineError, View, Visit};
 
 /// The records of a collection that a miss fetches at least. A scan fetches `GROWTH` times what it has already read.
@@ -21,6 +21,8 @@ const GROWTH: u64 = 8;
 /// The same for a search, whose records are read but not sent.
 const SEARCH_GROWTH: u64 = 16;
 const DOUBLINGS_MAX: u32 = 7;
+/// The most that a guess asks for of the Member records beside one that it has missed.
+const MEMBERS_AHEAD_BYTES: usize = 256 << 10;
 /// The length of a collection's prefix in the keys of its Sub records.
 pub(super) const SUB_PREFIX_BYTES: usize = 1 + 4 + records::Home::LEN;
 /// The key count of a database that is not locked as a whole. No command reports it.
@@ -40,6 +42,8 @@ pub(super) struct FromShard {
     /// How often each collection has sent spans, by its prefix.
     span_rounds: BTreeMap<KeyBuf, u32>,
     pub names: Names,
+    /// As in [`Records`].
+    pub awaited: BTreeSet<Key>,
     counts: Vec<u64>,
     next_version: u64,
     pub fullness: super::fetch::Fullness,
@@ -58,6 +62,7 @@ impl FromShard {
             owners,
             span_rounds,
             names,
+            awaited: BTreeSet::new(),
             counts,
             next_version,
             fullness,
@@ -84,6 +89,35 @@ impl FromShard {
             }
         }
         collections.into_iter().for_each(|prefix| *self.span_rounds.entry(prefix).or_default() += 1);
+    }
+
+    /// The Member records that a sorted set's fetched entries lack, if `missed` is one of them. A loop that reads entries in order and
+    /// changes each would otherwise learn of them one by one.
+    fn members_beside(&self, missed: &[u8]) -> Vec<Bytes> {
+        let prefix = collection_prefix(missed);
+        let (scores, mut bytes) = (records::sub_key(&prefix, Part::Score, &[]), 0);
+        let entries = self.entries.range::<[u8], _>((Included(&scores[..]), Unbounded));
+        let members = entries.map_while(|(key, _)| key.strip_prefix(&scores[..])?.get(size_of::<u64>()..));
+        let keys = members.map(|name| records::sub_key(&prefix, Part::Member, &[&key_hash(name).to_be_bytes(), name]));
+        let lacking = keys.filter(|key| !self.entries.contains_key(&key[..])).take_while(|key| {
+            bytes += key.len();
+            bytes <= MEMBERS_AHEAD_BYTES
+        });
+        let lacking = Vec::from_iter(lacking.map(|key| Bytes::copy_from_slice(&key)));
+        if lacking.iter().any(|key| key == missed) { lacking } else { Vec::new() }
+    }
+
+    /// The bounds of the span to fetch for a scan. A search by rank scans one block of a sorted set, so once the set has sent entries,
+    /// the span goes on into the following blocks.
+    fn read_ahead(&self, (start, end): (&[u8], &[u8]), is_reverse: bool) -> (Bytes, Bytes) {
+        let scores = records::sub_key(&collection_prefix(start), Part::Score, &[]);
+        let mut later = self.entries.range::<[u8], _>((Included(&scores[..]), Unbounded));
+        let is_walking = start.starts_with(&scores) && later.next().is_some_and(|(key, _)| key.starts_with(&scores));
+        match (is_walking, is_reverse) {
+            (false, _) => (Bytes::copy_from_slice(start), Bytes::copy_from_slice(end)),
+            (true, false) => (Bytes::copy_from_slice(start), Bytes::copy_from_slice(&records::successor(&scores))),
+            (true, true) => (Bytes::copy_from_slice(&scores), Bytes::copy_from_slice(end)),
+        }
     }
 
     /// How far a scan from `key` gets on known records. With `searched`, it needs only those with one value.
@@ -121,6 +155,7 @@ impl Fetched {
             shard.entries.insert(key, value);
         }
         shard.cover(records.covered);
+        shard.awaited.extend(records.awaited);
         if !records.counts.is_empty() {
             shard.counts = records.counts;
         }
@@ -231,6 +266,13 @@ impl FetchedView<'_> {
         }
         let (prefix, suffix) = key.split_at(key.len().min(SUB_PREFIX_BYTES + 1));
         let is_part = |part: Part| prefix.last() == Some(&(part as u8));
+        if is_part(Part::Member) && !self.speculation.is_exact() {
+            self.speculation.miss(|needs| {
+                if needs.records.len() == 1 {
+                    needs.records.extend(shard.members_beside(key));
+                }
+            });
+        }
         if [Part::Member, Part::Entry, Part::Group, Part::Consumer, Part::Pending].into_iter().any(is_part) {
             return Ok(None);
         }
@@ -303,7 +345,7 @@ impl FetchedView<'_> {
         let ahead = (weight * GROWTH).min(weight * spare_bytes / bytes);
         let examined = WINDOW * SEARCH_GROWTH.pow(searched.map_or(0, |(_, rounds)| DOUBLINGS_MAX.min(*rounds)));
         let limit = self.window(&shard, start).max(ahead).max(examined);
-        let (start, end) = (Bytes::copy_from_slice(missing.0), Bytes::copy_from_slice(missing.1));
+        let (start, end) = shard.read_ahead(missing, is_reverse);
         self.speculation.miss(|needs| needs.spans.push(Span { start, end, is_reverse, limit, value }));
         Err(missed())
     }

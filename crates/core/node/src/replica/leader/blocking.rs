@@ -4,16 +4,18 @@ use super::Leader;
 use crate::replica::{Context, Step};
 use bytes::Bytes;
 use command::slot_of;
+use state::Content;
 use state::cross_shard::Key;
 use storage::EngineError;
 
 impl<R: Clone> Leader<R> {
     /// Evaluates the blocked commands of touched keys again, until no touched key is left.
     pub(super) fn serve_blocked(&mut self, cx: &mut Context<'_, R>) -> Step {
-        while let Some((db, key)) = self.transactions.subscriptions().next_to_serve(&mut self.proposer.blocked.awaited)
+        while let Some((db, key, served)) =
+            self.transactions.subscriptions().next_to_serve(&mut self.proposer.blocked.awaited)
         {
             if cx.handle().slots().contains(slot_of(&key)) {
-                self.serve_own_key(db, &key, cx)?;
+                self.serve_own_key(db, &key, served, cx)?;
             } else {
                 self.serve_foreign_key(db, &key, cx)?;
             }
@@ -32,8 +34,8 @@ impl<R: Clone> Leader<R> {
         Ok(())
     }
 
-    fn serve_own_key(&mut self, db: u16, name: &Bytes, cx: &mut Context<'_, R>) -> Step {
-        let (key, mut after) = (self.transactions.is_active().then(|| Key::new(db, name)), 0);
+    fn serve_own_key(&mut self, db: u16, name: &Bytes, mut after: u64, cx: &mut Context<'_, R>) -> Step {
+        let key = self.transactions.is_active().then(|| Key::new(db, name));
         loop {
             let env = cx.state.env(db, 2, cx.wall);
             let found = self.proposer.build(cx, |builder, on| builder.content_of(on, env, name));
@@ -43,19 +45,29 @@ impl<R: Clone> Leader<R> {
             let next = self.proposer.blocked.next(db, name, after, kind);
             if let Some(key) = &key {
                 self.proposer.blocked.note_type(db, name, kind);
-                if self.transactions.wake_subscribers(key, found, next, &mut self.proposer, cx) {
+                if self.transactions.wake_subscribers(key, found, (after, next), &mut self.proposer, cx) {
                     return Ok(());
                 }
             }
             let Some(ticket) = next else { return Ok(()) };
             after = ticket;
-            // A stream may have nothing for this reader, whose turn would only delay the others.
+            let is_consumer = key.is_some() && self.proposer.blocked.is_consumer(ticket);
             if self.reevaluate(ticket, cx)?
-                && let Some(key) = key.as_ref().filter(|_| found.is_some_and(|found| found.elements.is_some()))
+                && let Some((key, found)) = key.as_ref().zip(found).filter(|_| is_consumer)
             {
-                self.transactions.begin_own_turn(key, &mut self.proposer, cx);
+                let served = if found.elements.is_some() { 0 } else { self.wake_readers_after(ticket, key, found, cx) };
+                self.transactions.begin_own_turn(key, served, &mut self.proposer, cx);
             }
         }
+    }
+
+    /// Has a stream's later readers follow one into its transaction, since it may take nothing. Returns the last ticket.
+    fn wake_readers_after(&mut self, mut after: u64, key: &Key, found: Content, cx: &mut Context<'_, R>) -> u64 {
+        while let Some(ticket) = self.proposer.blocked.next(key.db(), &key.name, after, Some(found.kind)) {
+            after = ticket;
+            self.transactions.claim(ticket, key, false, &mut self.proposer, cx);
+        }
+        after
     }
 
     /// Returns whether the command has begun a transaction.

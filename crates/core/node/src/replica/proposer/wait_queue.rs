@@ -118,6 +118,11 @@ impl<R> WaitQueue<R> {
         later.find_map(|(ticket, wanted)| (wanted.without_key || may_hold(wanted.kind)).then_some(*ticket))
     }
 
+    /// Whether a wait takes what it finds, so that a later one must not come first.
+    pub fn is_consumer(&self, ticket: u64) -> bool {
+        self.waits.get(&ticket).is_some_and(|it| it.wait.kind != Type::Stream || it.wait.ends_without_key)
+    }
+
     /// Whether any wait reads the key as a stream, and whether one does so for a consumer group.
     pub fn stream_readers(&self, db: u16, key: &Bytes) -> (bool, bool) {
         let waits = self.by_key.get(&(db, key.clone())).into_iter().flat_map(BTreeMap::values);

@@ -33,8 +33,8 @@ pub struct Subscriptions {
     turns: BTreeMap<Key, Turn>,
     /// The keys at which a turn has timed out, and until when their turns hold no writer back.
     slow: BTreeMap<Key, Mono>,
-    /// Keys that have not changed, but whose waiters are to be served again.
-    freed: Vec<Key>,
+    /// Keys that have not changed, but whose waiters are to be served again, each with the last ticket that is left out.
+    freed: Vec<(Key, u64)>,
     /// A key was reserved or freed since the lock queue was last served.
     pub has_changed_reservations: bool,
     /// When the subscriptions that were not renewed are next removed.
@@ -46,6 +46,8 @@ struct Turn {
     until: Mono,
     /// Whether writers wait for it.
     reserves: bool,
+    /// The local waiters up to this ticket have had their turn, and may be waiting again.
+    served: u64,
 }
 
 struct Subscriber {
@@ -113,7 +115,7 @@ impl Subscriptions {
         let subscriber = self.subscriber(key, shard, order, awaited, now);
         if subscriber.unacknowledged.is_some() || subscriber.due.is_some() {
             subscriber.make_due(subscriber.place);
-            self.freed.push(Key::new(key.db(), &key.name));
+            self.freed.push((Key::new(key.db(), &key.name), 0));
         }
     }
 
@@ -127,7 +129,7 @@ impl Subscriptions {
         subscriber.writes |= woken.writes;
         woken.next.into_iter().for_each(|next| subscriber.make_due(next));
         if subscriber.due.is_some() {
-            self.freed.push(Key::new(woken.key.db(), &woken.key.name));
+            self.freed.push((Key::new(woken.key.db(), &woken.key.name), 0));
         }
     }
 
@@ -147,26 +149,28 @@ impl Subscriptions {
         }
     }
 
-    /// The next key whose waiters are to be served: it was touched, or its turn has ended.
+    /// The next key whose waiters are to be served: it was touched, or its turn has ended. Local waiters up to the ticket are left out.
     #[inline]
-    pub fn next_to_serve(&mut self, awaited: &mut Awaited) -> Option<(u16, Bytes)> {
-        let Subscriptions { by_key, freed, .. } = self;
+    pub fn next_to_serve(&mut self, awaited: &mut Awaited) -> Option<(u16, Bytes, u64)> {
+        let Subscriptions { by_key, freed, turns, .. } = self;
         let Some((db, name)) = awaited.next_touched() else {
-            return freed.pop().map(|key| (key.db(), key.name));
+            return freed.pop().map(|(key, served)| (key.db(), key.name, served));
         };
-        if !by_key.is_empty() {
-            let subscribers = by_key.get_mut(&Key::new(db, &name)).into_iter().flat_map(BTreeMap::values_mut);
+        if !by_key.is_empty() || !turns.is_empty() {
+            let key = Key::new(db, &name);
+            turns.get_mut(&key).into_iter().for_each(|turn| turn.served = 0);
+            let subscribers = by_key.get_mut(&key).into_iter().flat_map(BTreeMap::values_mut);
             subscribers.for_each(|subscriber| subscriber.make_due(subscriber.place));
         }
-        Some((db, name))
+        Some((db, name, 0))
     }
 
-    /// Wakes the subscribers that come before the local waiter with `ticket`. Returns whether that waiter must wait for a turn to end.
+    /// See [`Transactions::wake_subscribers`].
     fn wake<R: Clone>(
         &mut self,
         key: &Key,
         found: Option<Content>,
-        ticket: Option<u64>,
+        (served, ticket): (u64, Option<u64>),
         mail: &mut Mail,
         proposer: &mut Proposer<R>,
         cx: &Context<'_, R>,
@@ -192,24 +196,23 @@ impl Subscriptions {
             }
             let has_takers =
                 |found: Content| found.elements.is_some() || (found.kind == Type::Stream && subscriber.writes);
-            // All readers of a stream run in one turn, since those that get nothing keep their places.
-            let last_ticket = last_ticket.filter(|_| is_answered && found.is_some_and(|it| it.elements.is_some()));
+            let last_ticket = last_ticket.filter(|_| is_answered);
             let reserves = is_answered && found.is_some_and(has_takers);
             mail.send(to, Message::new(wake, Body::Wake(Changed::new(key, found, last_ticket))));
             if found.is_some() {
-                self.begin_turn(key, to, reserves, &mut proposer.overlay.locks, cx.now);
+                self.begin_turn(key, to, reserves, served, &mut proposer.overlay.locks, cx.now);
             }
         }
         true
     }
 
-    fn begin_turn(&mut self, key: &Key, shard: ShardId, reserves: bool, locks: &mut Locks, now: Mono) {
+    fn begin_turn(&mut self, key: &Key, shard: ShardId, reserves: bool, served: u64, locks: &mut Locks, now: Mono) {
         let reserves = reserves && !self.slow.contains_key(key);
         if reserves {
             locks.reserve(&key.name);
             self.has_changed_reservations = true;
         }
-        let earlier = self.turns.insert(key.clone(), Turn { shard, until: now + TURN_MAX, reserves });
+        let earlier = self.turns.insert(key.clone(), Turn { shard, until: now + TURN_MAX, reserves, served });
         assert!(earlier.is_none(), "a key has one turn at a time");
     }
 
@@ -220,7 +223,7 @@ impl Subscriptions {
                 locks.unreserve(&key.name);
                 self.has_changed_reservations = true;
             }
-            self.freed.extend(is_over.then(|| key.clone()));
+            self.freed.extend(is_over.then(|| (key.clone(), turn.served)));
             !is_over
         });
     }
@@ -277,21 +280,23 @@ impl<R: Clone> Transactions<R> {
         &mut self.participant.subscriptions
     }
 
-    /// Wakes the subscribers that come before the local waiter with `ticket`. Returns whether that waiter must wait for a turn to end.
+    /// Wakes the subscribers that come `between` the last local waiter that was served and the next one. Returns whether that one must
+    /// wait for a turn to end.
     pub fn wake_subscribers(
         &mut self,
         key: &Key,
         found: Option<Content>,
-        ticket: Option<u64>,
+        between: (u64, Option<u64>),
         proposer: &mut Proposer<R>,
         cx: &Context<'_, R>,
     ) -> bool {
-        self.participant.subscriptions.wake(key, found, ticket, &mut self.mail, proposer, cx)
+        self.participant.subscriptions.wake(key, found, between, &mut self.mail, proposer, cx)
     }
 
-    /// Gives this shard a turn at its own key, for a waiter that has begun a transaction.
-    pub fn begin_own_turn(&mut self, key: &Key, proposer: &mut Proposer<R>, cx: &Context<'_, R>) {
+    /// Gives this shard a turn at its own key, for waiters that have begun a transaction. Those up to `served` get no other until the key
+    /// changes.
+    pub fn begin_own_turn(&mut self, key: &Key, served: u64, proposer: &mut Proposer<R>, cx: &Context<'_, R>) {
         let (reserves, locks) = (renews_subscriptions(cx.handle()), &mut proposer.overlay.locks);
-        self.participant.subscriptions.begin_turn(key, self.mail.shard, reserves, locks, cx.now);
+        self.participant.subscriptions.begin_turn(key, self.mail.shard, reserves, served, locks, cx.now);
     }
 }

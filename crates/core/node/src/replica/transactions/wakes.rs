@@ -105,8 +105,9 @@ impl<R: Clone> Transactions<R> {
         self.coordinator.obstacles.refresh(cx.handle(), cx.now);
         let (mut claims, mut after, mut next) = (self.claims_on(&key, cx.now), 0, None);
         while let Some(ticket) = proposer.blocked.next_of(db, name, after, |kind| changed.may_hold(kind)) {
-            if elements.is_some_and(|elements| claims >= elements) || changed.last_ticket.is_some_and(|it| ticket > it)
-            {
+            // All readers of a stream run in one turn, since those that get nothing keep their places.
+            let is_later = changed.last_ticket.is_some_and(|last| ticket > last) && (elements.is_some() || after == 0);
+            if is_later || elements.is_some_and(|elements| claims >= elements) {
                 next = Some(ticket);
                 break;
             }
@@ -137,7 +138,7 @@ impl<R: Clone> Transactions<R> {
     }
 
     /// Begins a waiter's transaction. Returns whether it is about to lock the key.
-    fn claim(
+    pub fn claim(
         &mut self,
         ticket: u64,
         key: &Key,

@@ -57,11 +57,13 @@ impl Leader {
                         transactions.block_or_begin(order, task, proposer, cx);
                     }
                 }
-                while let Some((db, name)) = transactions.subscriptions().next_to_serve(&mut proposer.blocked.awaited) {
+                while let Some((db, name, _)) =
+                    transactions.subscriptions().next_to_serve(&mut proposer.blocked.awaited)
+                {
                     let env = cx.env();
                     let found = proposer.build(cx, |builder, on| builder.content_of(on, env, &name)).unwrap();
                     proposer.drop_empty_entry();
-                    transactions.wake_subscribers(&Key::new(db, &name), found, None, proposer, cx);
+                    transactions.wake_subscribers(&Key::new(db, &name), found, (0, None), proposer, cx);
                 }
                 let progress = transactions.step(true, false, |_, _| Ok(()), queue, proposer, cx).unwrap();
                 transactions.check_invariants(&proposer.overlay.locks);
