@@ -1,6 +1,7 @@
 //! A cell: the values and increments of one string, field or member. The head cell of a key also has its deadlines.
 
 use crate::counter::Counter;
+use crate::deadline::Deadline;
 use crate::dot::Writer;
 use crate::register::Register;
 use crate::{Amount, BranchId, Dot, SiteId};
@@ -17,7 +18,7 @@ const TIME_OF_CREATION: u64 = 1;
 pub struct Cell {
     values: Register<Bytes>,
     counter: Counter,
-    deadlines: Register<Option<u64>>,
+    deadlines: Register<Deadline>,
 }
 
 impl Cell {
@@ -29,7 +30,14 @@ impl Cell {
 
     /// Replaces the deadline.
     pub fn set_deadline(&mut self, dot: Dot, now: u64, deadline: Option<u64>) {
-        self.deadlines.write(dot, self.deadlines.next_time(now), deadline);
+        self.deadlines.write(dot, self.deadlines.next_time(now), Deadline::new(deadline));
+    }
+
+    /// Changes the deadline of the present value. That loses to a concurrent write which replaces the key.
+    pub fn renew_deadline(&mut self, dot: Dot, now: u64, deadline: Option<u64>) {
+        let time = self.deadlines.time().unwrap_or(0).max(TIME_OF_CREATION);
+        let renewed = now.max(self.deadlines.winner().map_or(0, |old| old.renewed).saturating_add(1));
+        self.deadlines.write(dot, time, Deadline { at: deadline, renewed });
     }
 
     /// Replaces both at one time, so that they win or lose together.
@@ -52,14 +60,14 @@ impl Cell {
 
     /// Notes that the key was created without a deadline.
     pub fn create_key(&mut self, dot: Dot) {
-        self.deadlines.write(dot, TIME_OF_CREATION, None);
+        self.deadlines.write(dot, TIME_OF_CREATION, Deadline::new(None));
     }
 
     /// Notes that the key was deleted. Its deadline stays, so that a concurrent increment or field still expires.
     pub fn delete_key(&mut self, dot: Dot) {
         self.remove();
         match self.deadline() {
-            Some(deadline) => self.deadlines.write(dot, TIME_OF_DELETION, Some(deadline)),
+            Some(deadline) => self.deadlines.write(dot, TIME_OF_DELETION, Deadline::new(Some(deadline))),
             None => self.deadlines.remove(),
         }
     }
@@ -85,12 +93,12 @@ impl Cell {
     #[must_use]
     pub fn is_expiry_disputed(&self, now: u64) -> bool {
         let has_passed = |deadline: Option<u64>| deadline.is_some_and(|at| at <= now);
-        has_passed(self.deadline()) && !self.deadlines.live().all(|(_, deadline)| has_passed(*deadline))
+        has_passed(self.deadline()) && !self.deadlines.live().all(|(_, deadline)| has_passed(deadline.at))
     }
 
     /// Writes the deadline of a deleted key again, for a write that raced with the deletion and came after its collection.
     pub fn restore_deadline(&mut self, dot: Dot, at: u64) {
-        self.deadlines.write(dot, TIME_OF_DELETION, Some(at));
+        self.deadlines.write(dot, TIME_OF_DELETION, Deadline::new(Some(at)));
     }
 
     /// Adds what another site knows. `was_had` tells whether this site has had a write before. If the cell lacks such a write, its
@@ -148,12 +156,43 @@ impl Cell {
     /// The winning deadline.
     #[must_use]
     pub fn deadline(&self) -> Option<u64> {
-        *self.deadlines.winner()?
+        self.deadlines.winner()?.at
     }
 
     /// The winning value, for a store that keeps its bytes elsewhere. `None` if those bytes decide that it wins.
     pub fn winner_mut(&mut self) -> Option<&mut Bytes> {
         self.values.winner_mut()
+    }
+
+    /// The length of the longest value.
+    #[must_use]
+    pub fn longest_value(&self) -> usize {
+        self.values.live().map(|(_, value)| value.len()).max().unwrap_or(0)
+    }
+
+    /// Whether it has a value that `earlier` lacks.
+    #[must_use]
+    pub fn has_values_beyond(&self, earlier: &Cell) -> bool {
+        self.value_dots().any(|dot| !earlier.values.knows(dot))
+    }
+
+    /// Empties the values, for a site that has them.
+    pub fn omit_values(&mut self) {
+        self.values.omit_values();
+    }
+
+    /// Whether `own` has the omitted values, or merging would drop them. `was_had` is as in [`Cell::merge`].
+    pub fn is_completed_by(&self, own: &Cell, was_had: impl Fn(Dot) -> bool) -> bool {
+        self.value_dots().all(|dot| own.values.knows(dot) || was_had(dot))
+    }
+
+    /// Puts the omitted values back.
+    pub fn complete_from(&mut self, own: &Cell) {
+        self.values.take_values(&own.values);
+    }
+
+    fn value_dots(&self) -> impl Iterator<Item = Dot> {
+        self.values.live().map(|(dot, _)| dot)
     }
 
     /// The writes of all entries, removed or not.
@@ -165,7 +204,7 @@ impl Cell {
     pub fn put(&self, out: &mut Vec<u8>) {
         self.values.put(out, |out, value| out.put_bytes(value));
         self.counter.put(out);
-        self.deadlines.put(out, |out, deadline| out.put_varint(deadline.map_or(0, |at| at.saturating_add(1))));
+        self.deadlines.put(out, |out, deadline| deadline.put(out));
     }
 
     /// Reads what `put` wrote.
@@ -174,6 +213,6 @@ impl Cell {
     /// When it is cut short or malformed.
     pub fn read(r: &mut Reader) -> Result<Cell, DecodeError> {
         let (values, counter) = (Register::read(r, Reader::bytes)?, Counter::read(r)?);
-        Ok(Cell { values, counter, deadlines: Register::read(r, |r| Ok(r.varint()?.checked_sub(1)))? })
+        Ok(Cell { values, counter, deadlines: Register::read(r, Deadline::read)? })
     }
 }

@@ -11,6 +11,7 @@
 mod amount;
 mod cell;
 mod counter;
+mod deadline;
 mod dot;
 mod register;
 #[cfg(test)]

@@ -1,8 +1,19 @@
 //! A multi-value register: the last write of each branch. Among those that are not removed, the latest time wins.
 
 use crate::dot::{Dot, SiteId, Writer};
+use bytes::Bytes;
 use smallvec::SmallVec;
 use stdx::codec::{DecodeError, Put, Reader};
+
+/// What a register holds.
+pub(crate) trait Value: Clone + Default + Ord {
+    /// Orders the writes of one time, ahead of their sites.
+    fn precedence(&self) -> u64 {
+        0
+    }
+}
+
+impl Value for Bytes {}
 
 /// The entries, in the order of their writers.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -18,9 +29,9 @@ struct Entry<T> {
     value: T,
 }
 
-impl<T: Default> Entry<T> {
-    fn rank(&self) -> (u64, SiteId) {
-        (self.time, self.writer.site)
+impl<T: Value> Entry<T> {
+    fn rank(&self) -> (u64, u64, SiteId) {
+        (self.time, self.value.precedence(), self.writer.site)
     }
 
     fn remove(&mut self) {
@@ -28,7 +39,7 @@ impl<T: Default> Entry<T> {
     }
 }
 
-impl<T: Clone + Default + Ord> Register<T> {
+impl<T: Value> Register<T> {
     fn winning(&self) -> Option<usize> {
         // Between branches of one site the value decides, because a join changes their IDs.
         (0..self.0.len()).filter(|at| !self.0[*at].is_removed).max_by_key(|at| (self.0[*at].rank(), &self.0[*at].value))
@@ -45,9 +56,27 @@ impl<T: Clone + Default + Ord> Register<T> {
         (rivals == 1).then_some(&mut self.0[at].value)
     }
 
+    /// The time of the winner.
+    pub fn time(&self) -> Option<u64> {
+        self.winning().map(|at| self.0[at].time)
+    }
+
     /// The time for a write that replaces these entries: `now`, or later than all of them.
     pub fn next_time(&self, now: u64) -> u64 {
-        self.winning().map_or(now, |at| now.max(self.0[at].time.saturating_add(1)))
+        self.time().map_or(now, |time| now.max(time.saturating_add(1)))
+    }
+
+    /// Empties the values, and keeps their writes.
+    pub fn omit_values(&mut self) {
+        self.0.iter_mut().for_each(|entry| entry.value = T::default());
+    }
+
+    /// Takes the values of the writes that `other` has too.
+    pub fn take_values(&mut self, other: &Register<T>) {
+        for own in self.0.iter_mut().filter(|own| !own.is_removed) {
+            let same = other.0.iter().find(|theirs| (theirs.writer, theirs.number) == (own.writer, own.number));
+            same.into_iter().for_each(|theirs| own.value.clone_from(&theirs.value));
+        }
     }
 
     pub fn remove(&mut self) {

@@ -16,7 +16,7 @@ fn encoded(cell: &Cell) -> Vec<u8> {
 
 proptest! {
     #[test]
-    fn cells_form_a_semilattice(steps in prop::collection::vec((0..3_usize, 0..8, 0..9_u64), 0..40)) {
+    fn cells_form_a_semilattice(steps in prop::collection::vec((0..3_usize, 0..9, 0..9_u64), 0..40)) {
         let mut cells: [Cell; 3] = Default::default();
         for (number, (site, step, n)) in (1..).zip(steps) {
             let (dot, before, other) = (Dot { site: site as u32 / 2, branch: site as u64, number }, cells[site].clone(), cells[n as usize % 3].clone());
@@ -26,6 +26,7 @@ proptest! {
                 1 | 2 => cell.add(dot, (n as i64 - 4).into(), |_| false),
                 3 => cell.delete_key(dot),
                 4 => cell.create_key(dot),
+                5 => cell.renew_deadline(dot, n, n.checked_sub(4)),
                 _ => cell.merge(&other, |_| false),
             }
             prop_assert_eq!(&merged(&before, cell), &*cell, "every change moves up");
@@ -85,7 +86,25 @@ fn amounts_are_decimals_of_17_places() {
 }
 
 #[test]
+fn a_new_value_keeps_its_deadlines_against_a_later_renewal_of_its_predecessor() {
+    let (dot, mut old) = (|site, number| Dot { site, branch: 0, number }, Cell::default());
+    old.set_with_deadline(dot(1, 1), 10, "old".into(), Some(3_600));
+    let [mut replaced, mut renewed, mut renewed_later] = [(); 3].map(|()| old.clone());
+    replaced.set_with_deadline(dot(1, 2), 20, "new".into(), None);
+    renewed.renew_deadline(dot(3, 1), 40, Some(7_200));
+    renewed_later.renew_deadline(dot(2, 1), 50, Some(100));
+    assert_eq!(merged(&replaced, &renewed).deadline(), None);
+    replaced.renew_deadline(dot(1, 3), 30, Some(60));
+    assert_eq!(merged(&replaced, &renewed).deadline(), Some(60));
+    assert_eq!(merged(&renewed, &renewed_later).deadline(), Some(100));
+}
+
+#[test]
 fn the_encoding_is_pinned() {
+    let mut cell = Cell::default();
+    cell.renew_deadline(Dot { site: 7, branch: 0, number: 2 }, 9, Some(4));
+    assert_eq!(encoded(&cell), [&[0, 0, 1, 7, 4, 1][..], &[0xff; 9], &[1, 9, 5]].concat());
+
     let mut cell = Cell::default();
     cell.set_with_deadline(Dot { site: 7, branch: 0, number: 2 }, 9, "v".into(), Some(4));
     cell.add(Dot { site: 8, branch: 0, number: 3 }, Amount(6), |_| false);

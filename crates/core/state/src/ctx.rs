@@ -21,7 +21,7 @@ use std::ops::{ControlFlow, Range};
 use std::rc::Rc;
 use std::sync::atomic::Ordering::Relaxed;
 use stdx::Rng;
-use storage::{EngineError, View, Visit};
+use storage::{EngineError, PREFETCH_KEYS_MIN, View, Visit};
 
 /// Effects of one command or one EXEC, in bytes: one log entry holds all of them.
 pub(crate) const EFFECTS_LIMIT_BYTES: usize = command::MAX_VALUE_BYTES;
@@ -328,6 +328,16 @@ impl Ctx<'_> {
         Ok(None)
     }
 
+    /// Loads the records of keys that are about to be opened into the CPU cache.
+    pub(crate) fn prefetch(&self, names: &[Name]) {
+        if let Access::Write(staging) = &self.access
+            && names.len() >= PREFETCH_KEYS_MIN
+        {
+            staging.base.prefetch(&Vec::from_iter(names.iter().map(Name::record)));
+            self.accesses().prefetch(names.iter().map(Name::keyspace_and_hash));
+        }
+    }
+
     /// This node's record of key accesses.
     pub(crate) fn accesses(&self) -> &Accesses {
         match &self.access {
@@ -446,8 +456,13 @@ impl Ctx<'_> {
 
     /// Deletes an expired key.
     pub(crate) fn remove_expired(&mut self, name: &Name, record: &Record) -> Outcome<()> {
+        // The caller's record may lack its string.
+        let whole = if self.journal.is_recording() { self.get(name.record())? } else { None };
         self.discard(name, record)?;
         self.erase(name, record)?;
+        if let Some(whole) = whole {
+            self.journal.expired(name, Record::of(whole)?);
+        }
         self.staging()?.touch_expired(name.db(), name.user());
         self.accesses().counters.expired.fetch_add(1, Relaxed);
         self.notify(Event::EXPIRED, name)

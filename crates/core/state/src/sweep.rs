@@ -11,8 +11,8 @@ use crate::proposal::{LeaderContext, ProposalBuilder};
 use crate::records::privacy::{Tag, tagged_key};
 use crate::records::{self, Garbage, KeyBuf, Kind, Name, Record, expiry_key};
 use crate::reply::{Outcome, Stop};
-use crate::split;
 use crate::subjects::Matcher;
+use crate::{sites, split};
 use bytes::Bytes;
 use command::{Reply, SlotRange};
 use std::ops::ControlFlow;
@@ -20,6 +20,9 @@ use storage::EngineError;
 
 /// A record counts once more for every so many bytes.
 const RECORD_BYTES: usize = 8 * 1024;
+
+/// A step of expiry ends early once it has added this many bytes to its entry.
+const EXPIRY_STEP_BYTES: usize = 4 << 20;
 
 /// A key that is logged to mark a position is cut to this many bytes.
 pub(crate) const POSITION_BYTES: usize = 1024;
@@ -135,7 +138,7 @@ fn expire_due(ctx: &mut Ctx<'_>, max: usize) -> Outcome<Expired> {
     let start = ctx.staging()?.overlay.numbers.expiry_head.clone();
     let start = if start.is_empty() { owned(&records::expiry_start(0)) } else { start };
     let now_ms = ctx.env.now_ms;
-    let now_ms = ctx.staging()?.overlay.expiry_horizon(now_ms);
+    let now_ms = ctx.staging()?.overlay.sweep_limit(now_ms);
     let mut due: Vec<Bytes> = Vec::new();
     let (mut next, mut taken) = (owned(&end), 0);
     ctx.scan(&start, &end, &mut |key, _| {
@@ -149,7 +152,8 @@ fn expire_due(ctx: &mut Ctx<'_>, max: usize) -> Outcome<Expired> {
         ControlFlow::Break(())
     })?;
     ctx.staging()?.overlay.numbers.expiry_head = next;
-    let mut removed = 0;
+    // A key that lapses writes its string again.
+    let (mut removed, full) = (0, ctx.effects_bytes() + EXPIRY_STEP_BYTES);
     let has_copy = !due.is_empty() && Received::read(ctx.staging()?)?.is_some();
     let held = if has_copy { ctx.held()? } else { None };
     for key in due {
@@ -157,8 +161,9 @@ fn expire_due(ctx: &mut Ctx<'_>, max: usize) -> Outcome<Expired> {
         if held.zip(records::slot_of_record(&key)).is_some_and(|(held, slot)| !held.contains(slot)) {
             continue;
         }
-        if removed < max {
+        if removed < max && ctx.effects_bytes() < full {
             removed += expire_one(ctx, &key, max - removed)?;
+            sites::record(ctx)?;
         }
         // Other keys, or other fields of this one, are left for the next step.
         if ctx.get(&key)?.is_some() {
@@ -186,6 +191,10 @@ fn expire_one(ctx: &mut Ctx<'_>, index: &Bytes, max: usize) -> Outcome<usize> {
                 return hashes::remove_expired_fields(ctx, name, record, max);
             }
             ctx.remove_expired(&name, &record)?;
+            let now_ms = ctx.env.now_ms;
+            if at < ctx.staging()?.overlay.expiry_horizon(now_ms) {
+                ctx.journal.deleted(&name);
+            }
             return Ok(1);
         }
     }

@@ -17,10 +17,10 @@ mod tests;
 use super::{Context, Proposer, Step};
 use crate::shared::ShardHandle;
 use bytes::Bytes;
-use cluster::{AdminCommand, ClusterMap, Control, Feature, SiteChange, SiteMessage, SiteState};
+use cluster::{AdminCommand, ClusterMap, Control, Feature, ShardRecord, SiteChange, SiteMessage, SiteState};
 use command::SessionId;
 use prost::Message;
-use state::sites::{self, Answer, Membership, Page, Pull, Status};
+use state::sites::{self, Answer, KeyUse, Membership, Page, Pull, Status};
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::Ordering::Acquire;
@@ -47,7 +47,7 @@ const SILENCE: Duration = Duration::from_millis(1_500);
 /// How often a leader looks for missing pulls, and repeats its reports to the system shard.
 const REVIEW: Duration = Duration::from_millis(200);
 
-/// A pull or a page between two shards.
+/// A pull, a page or a report of used keys between two shards.
 #[derive(Clone, PartialEq, prost::Message)]
 struct Envelope {
     #[prost(uint32, tag = "1")]
@@ -65,6 +65,9 @@ struct Envelope {
     /// With a page: no further one answers the pull.
     #[prost(bool, tag = "6")]
     is_last: bool,
+    /// Earlier releases ignore these.
+    #[prost(message, repeated, tag = "7")]
+    uses: Vec<KeyUse>,
 }
 
 /// Another shard, and the first slot that is exchanged with it.
@@ -88,7 +91,7 @@ pub struct Feed {
     held: BTreeMap<Channel, Held>,
     /// This leader's pulls, with their IDs and when to repeat them.
     asked: BTreeMap<Channel, (u64, Mono)>,
-    /// Pages, with their sizes.
+    /// Pages and reports of used keys, with their sizes.
     inbox: VecDeque<(Envelope, usize)>,
     review_at: Mono,
     /// The version of the map's list of sites when `catch_up` last ran.
@@ -183,6 +186,7 @@ impl Feed {
                 let env = cx.env();
                 proposer.build(cx, |builder, on| builder.enable_branches(on, env))?;
             }
+            report_uses(&map, proposer, cx)?;
         }
         for (channel, mut held) in std::mem::take(&mut self.held) {
             if !held.is_due(cx) || held.answer(channel.0, proposer, cx)? {
@@ -277,8 +281,9 @@ impl Feed {
         proposer: &mut Proposer<R>,
         cx: &mut Context<'_, R>,
     ) -> Result<bool, EngineError> {
-        let (Envelope { from, id, page: Some(page), is_last, .. }, env) = (envelope, cx.env()) else {
-            return Ok(false);
+        let (Envelope { from, id, page, is_last, uses, .. }, env) = (envelope, cx.env());
+        let Some(page) = page else {
+            return proposer.build(cx, |builder, on| builder.adopt_uses(on, env, &uses)).map(|()| false);
         };
         proposer.build(cx, |builder, on| {
             builder.on_behalf_of(SessionId::default());
@@ -304,8 +309,7 @@ impl Feed {
         let Some(status) = proposer.overlay.site_status() else { return Ok(()) };
         let (membership, env) = (status.membership(), cx.env());
         self.asked.retain(|_, (_, repeat_at)| cx.now < *repeat_at);
-        let sources = membership.peers.iter().flat_map(|site| map.shards_of(*site));
-        for (to, source) in sources.filter(|(_, source)| membership.slots.overlap(source.slots.into()).is_some()) {
+        for (to, source) in counterparts(map, membership) {
             for pull in proposer.build(cx, |builder, on| builder.pulls(on, env, source.namespace, source.slots))? {
                 if let Entry::Vacant(channel) = self.asked.entry((to, pull.slots.start)) {
                     let id = channel.insert((cx.rng.next_u64(), cx.now + SILENCE)).0;
@@ -357,6 +361,26 @@ impl Held {
         }
         Ok(true)
     }
+}
+
+/// The shards of the other sites that have some of this one's slots.
+fn counterparts<'a>(
+    map: &'a ClusterMap,
+    membership: &'a Membership,
+) -> impl Iterator<Item = (ShardId, &'a ShardRecord)> {
+    let shards = membership.peers.iter().flat_map(|site| map.shards_of(*site));
+    shards.filter(|(_, shard)| membership.slots.overlap(shard.slots.into()).is_some())
+}
+
+/// Tells the other sites which keys were used here.
+fn report_uses<R: Clone>(map: &ClusterMap, proposer: &mut Proposer<R>, cx: &mut Context<'_, R>) -> Step {
+    let env = cx.env();
+    let uses = proposer.build(cx, |builder, on| builder.take_uses(on, env))?;
+    let Some(status) = proposer.overlay.site_status().filter(|_| !uses.is_empty()) else { return Ok(()) };
+    for (to, _) in counterparts(map, status.membership()) {
+        send(to, Envelope { uses: uses.clone(), ..Envelope::default() }, cx);
+    }
+    Ok(())
 }
 
 fn next_page<R>(pull: &Pull, cx: &Context<'_, R>) -> Result<Answer, EngineError> {

@@ -165,8 +165,8 @@ impl Sweeper {
             ))
         })?;
         proposer.drop_empty_entry();
-        self.next_expiry_ms = expired.next_due_ms;
-        let is_due = expired.next_due_ms.is_some_and(|at| at < proposer.overlay.expiry_horizon(env.now_ms));
+        self.next_expiry_ms = expired.next_due_ms.into_iter().chain(proposer.overlay.first_lapsed_ms()).min();
+        let is_due = expired.next_due_ms.is_some_and(|at| at < proposer.overlay.sweep_limit(env.now_ms));
         let more = is_applying_rules || collected.more || has_cells || is_due;
         // A lock can keep a key or a copy from being deleted, and can end without an entry.
         let has_later_work = !proposer.overlay.locks.is_empty() || proposer.overlay.has_uncounted_collections();

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use command::{Reply, glob};
 use prost::Message;
 use std::ops::ControlFlow;
-use storage::EngineError;
+use storage::{EngineError, PREFETCH_KEYS};
 
 /// A record counts towards a span's limit once more for every so many bytes.
 const RECORD_BYTES: usize = 1024;
@@ -153,7 +153,11 @@ impl Records {
     fn read(&mut self, ctx: &mut Ctx<'_>, needs: &Needs) -> Outcome<()> {
         ctx.touches = true;
         self.next_version = ctx.staging()?.next_version()?;
-        needs.keys.iter().try_for_each(|key| self.read_key(ctx, key, needs.has_values))?;
+        for keys in needs.keys.chunks(PREFETCH_KEYS) {
+            let names = keys.iter().map(|key| ctx.name_in(key.db(), &key.name)).collect::<Outcome<Vec<_>>>()?;
+            ctx.prefetch(&names);
+            keys.iter().zip(&names).try_for_each(|(key, name)| self.read_key(ctx, key, name, needs.has_values))?;
+        }
         for key in &needs.records {
             let (key, db) = stored_key(ctx, key)?;
             self.add(&key, db, ctx.get(&key)?);
@@ -166,10 +170,9 @@ impl Records {
         Ok(())
     }
 
-    fn read_key(&mut self, ctx: &mut Ctx<'_>, key: &Key, has_value: bool) -> Outcome<()> {
-        let name = ctx.name_in(key.db(), &key.name)?;
+    fn read_key(&mut self, ctx: &mut Ctx<'_>, key: &Key, name: &Name, has_value: bool) -> Outcome<()> {
         let mut value = ctx.get(name.record())?;
-        let is_changed = match ctx.open_value(&name, value.clone())? {
+        let is_changed = match ctx.open_value(name, value.clone())? {
             Some(record) if record.head.due_ms().is_some_and(|due_ms| ctx.env.now_ms > due_ms) => {
                 hashes::remove_expired_fields(ctx, name.clone(), record, usize::MAX)?;
                 true

@@ -14,7 +14,7 @@ use crate::{DATABASES_MAX, dispatch, eviction, scripting};
 use bytes::Bytes;
 use command::{Command, Reply};
 use std::collections::BTreeSet;
-use storage::EngineError;
+use storage::{EngineError, PREFETCH_KEYS};
 
 /// Where the version lies in the key of a Sub record: behind kind, keyspace and slot. A Garbage record has one byte more.
 const VERSION_AT: usize = 1 + 4 + 2;
@@ -72,11 +72,15 @@ fn try_install(ctx: &mut Ctx<'_>, changes: Changes) -> Outcome<()> {
     changes.copies.iter().for_each(|copy| adopted.add(copy.version, copy.bytes, now_ms));
     let (first_version, copies, originals) = (changes.first_version, changes.copies, changes.originals);
     let mut installer = Installer { first_version, shift, copies, originals, garbage: BTreeSet::new() };
-    changes.entries.into_iter().try_for_each(|entry| installer.install(ctx, entry))?;
+    changes.entries.chunks(PREFETCH_KEYS).try_for_each(|entries| installer.install_all(ctx, entries))?;
     let staging = ctx.staging()?;
     changes.touched.iter().for_each(|key| staging.touch(key.db(), &key.name));
     staging.draft.notices.truncate(notices);
     Ok(())
+}
+
+fn is_meta(entry: &Entry) -> bool {
+    entry.key.first() == Some(&(Kind::Meta as u8))
 }
 
 struct Installer {
@@ -108,6 +112,21 @@ impl Installer {
         Ok(key.into())
     }
 
+    fn install_all(&mut self, ctx: &mut Ctx<'_>, entries: &[Entry]) -> Outcome<()> {
+        let mut names = Vec::with_capacity(entries.len());
+        for entry in entries.iter().filter(|entry| is_meta(entry)) {
+            let (key, db) = stored_key(ctx, &entry.key)?;
+            names.push(records::meta_of_locator(db, &key[1..]));
+        }
+        ctx.prefetch(&names);
+        let mut names = names.iter();
+        entries.iter().try_for_each(|entry| match is_meta(entry).then(|| names.next()).flatten() {
+            Some(name) => self.install_key(ctx, name, entry.value.as_ref()),
+            None => self.install(ctx, entry.clone()),
+        })
+    }
+
+    /// Installs any record but a Meta record.
     fn install(&mut self, ctx: &mut Ctx<'_>, Entry { key, value }: Entry) -> Outcome<()> {
         let (mut key, db) = stored_key(ctx, &key)?;
         let kind = key.first().copied();
@@ -116,7 +135,6 @@ impl Installer {
             key = self.renumbered(&key, VERSION_AT + usize::from(is(Kind::Garbage)))?;
         }
         match value {
-            value if is(Kind::Meta) => self.install_key(ctx, &records::meta_of_locator(db, &key[1..]), value)?,
             // The cache evicts by itself.
             value if is(Kind::Script) => value.map_or(Ok(()), |value| scripting::adopt_script(ctx, &key, &value))?,
             Some(mut end) if is(Kind::Garbage) => {
@@ -135,7 +153,7 @@ impl Installer {
         Ok(())
     }
 
-    fn install_key(&self, ctx: &mut Ctx<'_>, name: &Name, value: Option<Bytes>) -> Outcome<()> {
+    fn install_key(&self, ctx: &mut Ctx<'_>, name: &Name, value: Option<&Bytes>) -> Outcome<()> {
         let old = ctx.get(name.record())?.as_ref().map(Record::decode).transpose()?;
         if let Some(old) = &old
             && let Some(home) = old.home()?
@@ -150,7 +168,7 @@ impl Installer {
                 eviction::discarded(ctx, name, old, original.map(|original| original.bytes))?;
             }
         }
-        let Some(new) = value.as_ref().map(Record::decode).transpose()? else {
+        let Some(new) = value.map(Record::decode).transpose()? else {
             return match old {
                 Some(old) => ctx.detach(name, &old),
                 None => ctx.touch(name),

@@ -5,7 +5,7 @@
 use crate::sampler::Sampler;
 use crate::stats::KeyCounters;
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
 /// Keys in a set.
@@ -21,6 +21,9 @@ const TICKS_PER_SECOND: u64 = 1000 / TICK_MS;
 const LOG_FACTOR: u64 = 10;
 const DECAY_SECONDS: u64 = 60;
 const FIRST_COUNT: u64 = 5;
+
+/// The most keys in one report to other sites. Further ones are left out.
+const USED_MAX: usize = 16_384;
 
 /// An access: `key's mark, 20 bits | tick, 36 bits | counter, 8 bits`. 0 is an empty way.
 type Packed = u64;
@@ -40,10 +43,21 @@ pub struct Accesses {
     size_class: AtomicUsize,
     /// The first tick in which a key was used.
     since: AtomicU64,
+    /// Whether uses are collected for other sites: each key's first in a second.
+    collects_used: AtomicBool,
+    used: Mutex<Vec<Used>>,
     /// By database.
     samplers: Mutex<BTreeMap<u16, Sampler>>,
     /// Hits, misses and expired keys, for `INFO`.
     pub counters: KeyCounters,
+}
+
+/// A use of a key, as sites report it to each other.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Used {
+    pub(crate) keyspace: u32,
+    pub(crate) hash: u32,
+    pub(crate) frequency: u8,
 }
 
 /// A key's LRU and LFU state.
@@ -90,10 +104,38 @@ impl Accesses {
         let new = pack(mixed, tick, old.map_or(FIRST_COUNT, |old| grown(usage(old, tick).frequency, mixed ^ now_ms)));
         if Some(new) != old {
             place.store(new, Relaxed);
+            if self.collects_used.load(Relaxed) {
+                self.collect(Used { keyspace, hash, frequency: new as u8 }, old, tick);
+            }
         }
         if self.since.load(Relaxed) == 0 {
             self.since.store(tick, Relaxed);
         }
+    }
+
+    #[cold]
+    fn collect(&self, used: Used, old: Option<Packed>, tick: u64) {
+        if old.is_none_or(|old| tick_of(old) / TICKS_PER_SECOND != (tick & TICK_MASK) / TICKS_PER_SECOND) {
+            let mut all = self.used.lock().unwrap_or_else(PoisonError::into_inner);
+            if all.len() < USED_MAX {
+                all.push(used);
+            }
+        }
+    }
+
+    /// Returns the collected uses, and sets whether further ones are collected.
+    pub(crate) fn take_used(&self, collects: bool) -> Vec<Used> {
+        self.collects_used.store(collects, Relaxed);
+        std::mem::take(&mut self.used.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Records an access in another site. It is not collected, and its time is the last of the previous second, so that this site's
+    /// next access is.
+    pub(crate) fn adopt(&self, Used { keyspace, hash, frequency }: Used, now_ms: u64) {
+        let (mixed, tick) = (mix(keyspace, hash), (now_ms / 1_000 * TICKS_PER_SECOND).saturating_sub(1));
+        let (place, old) = set_of(self.table(), mixed).find(mixed);
+        let (own_tick, own) = old.map_or((0, 0), |old| (tick_of(old), usage(old, tick).frequency));
+        place.store(pack(mixed, own_tick.max(tick & TICK_MASK), own.max(frequency.into())), Relaxed);
     }
 
     /// Loads the sets of keys that are about to be used into the CPU cache.

@@ -25,7 +25,7 @@ pub use budget::Budget;
 pub use policy::Policy;
 pub use rations::{Candidates, Others, Ration, Rule, divide};
 
-pub(crate) use accesses::Usage;
+pub(crate) use accesses::{Usage, Used};
 pub(crate) use budget::BUDGET_KEY;
 pub(crate) use victims::Victims;
 
@@ -273,6 +273,12 @@ fn evict(ctx: &mut Ctx<'_>, max: usize) -> Outcome<bool> {
             return Ok(true);
         }
         if ctx.is_locked(&name) {
+            continue;
+        }
+        if record.expired(ctx.env.now_ms) && crate::sites::keeps_expired_keys(ctx)? {
+            // Another site may have renewed it, and an eviction would delete it there.
+            ctx.remove_expired(&name, &record)?;
+            crate::sites::record(ctx)?;
             continue;
         }
         ctx.vacate(&name, &record)?;

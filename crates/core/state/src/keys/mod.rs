@@ -71,6 +71,9 @@ fn del(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
         if let Some(record) = ctx.open(&name)? {
             ctx.remove(&name, &record)?;
             removed += 1;
+        } else if crate::sites::keeps_expired_keys(ctx)? {
+            // A revoked key must not return with another site's renewal.
+            ctx.journal.deleted(&name);
         }
     }
     Ok(Reply::Integer(removed))

@@ -4,7 +4,7 @@
 
 use super::branches::apply_joins;
 use super::progress::Progress;
-use super::records::{self, COLLECTIONS, Place, Stored, Summary, index_key};
+use super::records::{self, COLLECTIONS, Place, Stored, Summary, index_key, lapsed_key};
 use crate::ctx::Ctx;
 use crate::records::{Kind, Name, Record, Type, damaged, successor};
 use crate::reply::Outcome;
@@ -71,6 +71,7 @@ impl KeyCells {
                 cells.head.delete_key(dot);
                 apply_joins(ctx, &mut cells.head, cells.place.slot())?;
                 cells.clear_members(Dot { number: flush.marker, ..dot }, None);
+                cells.end_lapse();
             }
         }
         Ok(cells)
@@ -119,17 +120,58 @@ impl KeyCells {
 
     /// Completes the winning string from the visible record.
     pub fn load_string(&mut self, ctx: &mut Ctx<'_>) -> Outcome<()> {
-        if self.head.winner_mut().is_some_and(|kept| kept.len() == KEPT_BYTES) {
+        if self.lacks_string() {
             let (name, record) = self.record(ctx)?;
-            let string =
-                strings::load(ctx, &name, record.ok_or_else(|| damaged("a cell without its visible string"))?)?;
-            self.head.winner_mut().into_iter().for_each(|kept| kept.clone_from(&string));
+            self.take_string(ctx, &name, record.ok_or_else(|| damaged("a cell without its visible string"))?)?;
         }
         Ok(())
     }
 
+    fn lacks_string(&mut self) -> bool {
+        self.lapsed_at().is_none() && self.head.winner_mut().is_some_and(|kept| kept.len() == KEPT_BYTES)
+    }
+
+    fn take_string(&mut self, ctx: &Ctx<'_>, name: &Name, record: Record) -> Outcome<()> {
+        let string = strings::load(ctx, name, record)?;
+        self.head.winner_mut().into_iter().for_each(|kept| kept.clone_from(&string));
+        Ok(())
+    }
+
+    /// Whether the head has long values, which a site with the feed up to `number` has had.
+    pub fn has_sent_values(&self, number: u64) -> bool {
+        (1..=number).contains(&self.summary.values_number) && self.head.longest_value() >= KEPT_BYTES
+    }
+
+    /// The deadline of a [lapsed](super::lapsed) key.
+    pub fn lapsed_at(&self) -> Option<u64> {
+        Some(self.summary.lapsed_ms).filter(|at| *at > 0)
+    }
+
+    /// Keeps an expired key whose visible `record` was just deleted.
+    pub fn lapse(&mut self, ctx: &Ctx<'_>, name: &Name, record: Record) -> Outcome<()> {
+        if self.lacks_string() {
+            self.take_string(ctx, name, record)?;
+            // The whole string is no news for the feed.
+            self.stored.0.cell.clone_from(&self.head);
+        }
+        self.summary.lapsed_ms = self.head.deadline().ok_or_else(|| damaged("an expired key without a deadline"))?;
+        Ok(())
+    }
+
+    /// Follows a merge of a lapsed key. Returns whether the key is still present and expired.
+    pub fn stays_lapsed(&mut self, now_ms: u64) -> bool {
+        let passed = self.head.deadline().filter(|at| *at < now_ms && self.visible().is_some());
+        self.summary.lapsed_ms = passed.unwrap_or(0);
+        passed.is_some()
+    }
+
+    pub fn end_lapse(&mut self) {
+        self.summary.lapsed_ms = 0;
+    }
+
     /// Deletes the key, if it is present.
     pub fn delete(&mut self, dot: Dot) {
+        self.end_lapse();
         if self.visible().is_some() {
             self.head.delete_key(dot);
             self.clear_members(dot, None);
@@ -258,13 +300,22 @@ impl KeyCells {
             self.visit_members(ctx, &[], VISITED_AT_ONCE)?;
         }
         debug_assert!(self.summary.live.iter().sum::<u64>() <= self.summary.members, "every live member has a cell");
-        self.head.winner_mut().into_iter().for_each(|winner| winner.truncate(KEPT_BYTES));
+        if self.lapsed_at().is_none() {
+            self.head.winner_mut().into_iter().for_each(|winner| winner.truncate(KEPT_BYTES));
+        }
         let (staging, (old, old_summary), key) = (ctx.staging()?, &self.stored, self.place.0.clone());
         let is_news = self.head != old.cell || (old.number == 0 && self.has_members());
         if !is_news && (self.summary == *old_summary || old.number == 0) {
             return Ok(());
         }
         let number = if is_news { move_in_feed(staging, &key, old.number, holder) } else { old.number };
+        self.summary.values_number = match self.summary.values_number {
+            _ if self.head.longest_value() < KEPT_BYTES || !staging.site().progress.has_current_format() => 0,
+            _ if self.head.has_values_beyond(&old.cell) => number,
+            0 => old.number,
+            known => known,
+        };
+        move_lapsed(staging, &self.place, old_summary.lapsed_ms, self.summary.lapsed_ms);
         let new = Stored { number, cell: self.head };
         move_tombstone(staging, &key, tombstone_number(old, *old_summary), tombstone_number(&new, self.summary));
         staging.put(key, new.encode(self.summary));
@@ -308,6 +359,17 @@ fn move_tombstone(staging: &mut Staging<'_>, key: &Bytes, old: Option<u64>, new:
             first.clone_from(&index);
         }
         staging.put(index, key.clone());
+    }
+}
+
+fn move_lapsed(staging: &mut Staging<'_>, place: &Place, old_ms: u64, new_ms: u64) {
+    if old_ms != new_ms && old_ms > 0 {
+        staging.delete(lapsed_key(old_ms, place));
+    }
+    if old_ms != new_ms && new_ms > 0 {
+        let (index, first) = (lapsed_key(new_ms, place), &mut staging.site().first_lapsed);
+        *first = Some(first.take().filter(|first| *first < index).unwrap_or(index.clone()));
+        staging.put(index, Bytes::new());
     }
 }
 

@@ -12,16 +12,19 @@ use crate::reply::{Outcome, Stop, fail};
 use crate::strings::Value;
 use bytes::Bytes;
 use command::{Command, Group, MERGED_VALUE_BYTES_MAX, Trait, slot_of};
-use crdt::{Amount, Dot};
+use crdt::{Amount, Cell, Dot};
 
 const TOO_LARGE: &str = "NOMERGE an available namespace holds values, fields and members of at most 8 MiB";
 const OTHER_TYPE: &str = "NOMERGE an available namespace holds no lists, streams or fields with a TTL";
 const OUT_OF_RANGE: &str = "NOMERGE an available namespace counts only with decimal numbers below 10^19";
+const TOO_MANY_MEMBERS: &str = "NOMERGE an available namespace renames, copies or stores collections of at most 150,000 members; write larger ones in parts";
 const DOUBTFUL_EXPIRY: &str = "TRYAGAIN this key may have expired by a TTL from a site's old disk; nothing was written, retry once all sites are in touch";
 const READ_ONLY: &str = "READONLY this site no longer takes writes; connect again to reach another";
 
 /// A command with fewer bytes of arguments cannot fill a log entry with the cells that it names.
 const SMALL_COMMAND_BYTES: usize = 2048;
+/// Each member of a rewritten collection gets a cell. More would keep the shard busy for about as long as a request may take.
+const REWRITTEN_MEMBERS_MAX: u64 = 150_000;
 /// The members of a rewritten collection that are read at a time.
 const REWRITE_STEP: usize = 1024;
 
@@ -43,6 +46,8 @@ pub(crate) struct Edit {
     name: Name,
     /// The key was deleted, before all else here.
     is_deleted: bool,
+    /// Its record, if it was only found expired.
+    expired: Option<Record>,
     /// Its whole value was replaced.
     is_rewritten: bool,
     keeps_deadline: bool,
@@ -68,6 +73,7 @@ impl Journal {
             edits.push(Edit {
                 name: name.clone(),
                 is_deleted: false,
+                expired: None,
                 is_rewritten: false,
                 keeps_deadline: false,
                 members: Vec::new(),
@@ -89,8 +95,13 @@ impl Journal {
 
     pub(crate) fn deleted(&mut self, name: &Name) {
         if let Some(edit) = self.edit(name) {
-            (edit.is_deleted, edit.is_rewritten, edit.members) = (true, false, Vec::new());
+            (edit.is_deleted, edit.expired, edit.is_rewritten, edit.members) = (true, None, false, Vec::new());
         }
+    }
+
+    /// The deletion was only the key's expiry, by this site's clock.
+    pub(crate) fn expired(&mut self, name: &Name, record: Record) {
+        self.edit(name).into_iter().for_each(|edit| edit.expired = Some(record.clone()));
     }
 
     pub(crate) fn rewritten(&mut self, name: &Name) {
@@ -161,7 +172,12 @@ pub(crate) fn record(ctx: &mut Ctx<'_>) -> Outcome<()> {
 /// Only a guarded edit can be undone, and so be refused.
 fn record_edit(ctx: &mut Ctx<'_>, edit: Edit, is_guarded: bool) -> Outcome<()> {
     let mut cells = KeyCells::of_key(ctx, &edit.name)?;
+    let record = ctx.get(edit.name.record())?.as_ref().map(Record::decode).transpose()?;
     let (now, site) = (ctx.env.now_ms, ctx.staging()?.site());
+    if let Some(expired) = edit.expired.filter(|_| record.is_none() && site.progress.keeps_expired_keys()) {
+        cells.lapse(ctx, &edit.name, expired)?;
+        return cells.save(ctx, None);
+    }
     // During the backfill, a cell may lack the value that an increment builds on.
     let (dot, increment) = (site.next_dot(), edit.increment.filter(|_| site.progress.backfill.is_none()));
     let progress = site.progress.clone();
@@ -173,9 +189,7 @@ fn record_edit(ctx: &mut Ctx<'_>, edit: Edit, is_guarded: bool) -> Outcome<()> {
         }
         cells.delete(dot);
     }
-    let Some(record) = ctx.get(edit.name.record())?.as_ref().map(Record::decode).transpose()? else {
-        return cells.save(ctx, None);
-    };
+    let Some(record) = record else { return cells.save(ctx, None) };
     let (is_new, deadline) = (cells.visible().is_none(), record.head.expire_ms);
     let collection = COLLECTIONS.iter().position(|kind| *kind == record.head.kind);
     cells.clear_members(dot, collection.filter(|_| !edit.is_rewritten));
@@ -192,6 +206,9 @@ fn record_edit(ctx: &mut Ctx<'_>, edit: Edit, is_guarded: bool) -> Outcome<()> {
         }
         (None, None) => {}
         (Some(collection), _) if edit.is_rewritten => {
+            if is_guarded && visible::count_members(&edit.name, &record)? > REWRITTEN_MEMBERS_MAX {
+                return fail(TOO_MANY_MEMBERS);
+            }
             cells.head.remove();
             let mut position = Some(0);
             while let Some(from) = position {
@@ -219,8 +236,11 @@ fn record_edit(ctx: &mut Ctx<'_>, edit: Edit, is_guarded: bool) -> Outcome<()> {
     }
     if is_new && deadline.is_none() && !sets_deadline {
         cells.head.create_key(dot);
-    } else if is_new || sets_deadline || deadline != cells.head.deadline() {
+    } else if is_new || sets_deadline {
         cells.head.set_deadline(dot, now, deadline);
+    } else if deadline != cells.head.deadline() {
+        let change = if progress.has_current_format() { Cell::renew_deadline } else { Cell::set_deadline };
+        change(&mut cells.head, dot, now, deadline);
     }
     cells.save(ctx, None)
 }
@@ -300,6 +320,11 @@ pub(crate) fn incremented_score(
     let mut cell = KeyCells::of_key(ctx, &name)?.member(ctx, collection, member)?;
     cell.add(Dot { site: 0, branch: 0, number: u64::MAX }, amount, |_| false);
     Ok((cell.score().unwrap_or(by), amount))
+}
+
+/// Whether the cells may hold keys without a visible record, so that a deletion has an effect even if it finds none.
+pub(crate) fn keeps_expired_keys(ctx: &mut Ctx<'_>) -> Outcome<bool> {
+    Ok(ctx.journal.is_recording() && ctx.staging()?.site().progress.keeps_expired_keys())
 }
 
 /// Logs the markers of a flushed database.

@@ -5,7 +5,7 @@ use super::horizon::Horizon;
 use super::page::{KeyChange, Page};
 use super::progress::{Link, Progress};
 use super::records::{COLLECTIONS, Place, TAGS};
-use super::{branches, settings, visible};
+use super::{branches, lapsed, settings, visible};
 use crate::ctx::Ctx;
 use crate::reply::Outcome;
 use bytes::Bytes;
@@ -19,6 +19,7 @@ struct Incoming {
     head: Cell,
     members: Vec<Member>,
     live_collections: u32,
+    is_abridged: bool,
 }
 
 impl Incoming {
@@ -30,12 +31,26 @@ impl Incoming {
         });
         let place = Place::new(change.db, change.slot.try_into().ok()?, &change.key);
         let (head, members) = (cell(&change.head)?, members.collect::<Option<_>>()?);
-        Some(Incoming { place, head, members, live_collections: change.live_collections })
+        Some(Incoming {
+            place,
+            head,
+            members,
+            live_collections: change.live_collections,
+            is_abridged: change.is_abridged,
+        })
     }
 
     /// Whether the key exists at the source without a deadline.
     fn is_persistent(&self) -> bool {
         (self.head.has_value() || self.live_collections != 0) && self.head.deadline().is_none()
+    }
+
+    /// Whether this site has the values that the page leaves out.
+    fn can_be_completed(&self, ctx: &mut Ctx<'_>, progress: &Progress) -> Outcome<bool> {
+        let (slot, mut head) = (self.place.slot(), self.head.clone());
+        branches::apply_joins(ctx, &mut head, slot)?;
+        let own = KeyCells::read(ctx, progress, self.place.clone())?.head;
+        Ok(head.is_completed_by(&own, |dot| progress.horizon.covers(dot, slot)))
     }
 
     /// Applies the known joins, and looks for writes that this site has lost.
@@ -58,6 +73,13 @@ pub(super) fn merge_page(ctx: &mut Ctx<'_>, page: &Page) -> Outcome<bool> {
     let Some(keys) = page.keys.iter().map(Incoming::decode).collect::<Option<Vec<_>>>() else { return Ok(false) };
     page.settings.iter().try_for_each(|setting| settings::merge(ctx, setting))?;
     page.joins.iter().try_for_each(|join| branches::receive_join(ctx, *join))?;
+    for incoming in keys.iter().filter(|incoming| incoming.is_abridged) {
+        if !incoming.can_be_completed(ctx, &progress)? {
+            // The next pull asks for whole values.
+            ctx.staging()?.change_progress(|progress| progress.links[at].complete = 0);
+            return Ok(false);
+        }
+    }
     let theirs = page.horizon.joined(ctx)?;
     theirs.dots().try_for_each(|dot| branches::observe(ctx, dot))?;
     note_horizons(ctx, page, &theirs)?;
@@ -140,6 +162,9 @@ fn merge_key(
     let is_persistent_at_source = incoming.is_persistent();
     let mut cells = KeyCells::read(ctx, progress, incoming.place)?;
     cells.load_string(ctx)?;
+    if incoming.is_abridged {
+        incoming.head.complete_from(&cells.head);
+    }
     let (head, was_visible) = (cells.head.clone(), cells.visible_collection());
     let was_persistent = is_persistent_at_source || (cells.visible().is_some() && head.deadline().is_none());
     let was_hidden = [0, 1, 2].map(|at| cells.live(at) > 0 && Some(at) != was_visible);
@@ -166,7 +191,9 @@ fn merge_key(
         cells.head.restore_deadline(ctx.staging()?.site().next_dot(), deadline);
         holder = None;
     }
-    if let Some(uncovered) = cells.visible_collection().filter(|at| was_hidden[*at]) {
+    if cells.lapsed_at().is_some() {
+        changed = if cells.stays_lapsed(ctx.env.now_ms) { Vec::new() } else { lapsed::revive(ctx, &mut cells)? };
+    } else if let Some(uncovered) = cells.visible_collection().filter(|at| was_hidden[*at]) {
         changed.extend(cells.visit_members(ctx, &cells.place.member_key(uncovered, &[]), VISITED_AT_ONCE)?);
     }
     visible::show(ctx, &cells, changed)?;

@@ -6,7 +6,7 @@
 //! ```
 //!
 //! Invariants:
-//! - The visible records are a function of the cells, unless a backfill or a key's chore is under way.
+//! - The visible records are a function of the cells, unless a backfill or a key's chore is under way, or the key has lapsed.
 //! - Each cell is in the feed once, under the number of its last change. A member cell implies its key's head cell.
 //! - A page holds only applied state, and a cursor is logged with the cells that it covers.
 //! - No site collects a tombstone before every member has it, or takes a write for new whose tombstone it has collected.
@@ -20,6 +20,7 @@ mod cells;
 mod digest;
 mod horizon;
 mod journal;
+mod lapsed;
 mod merge;
 mod page;
 mod progress;
@@ -28,6 +29,7 @@ mod settings;
 mod status;
 mod sweep;
 mod tombstones;
+mod uses;
 mod visible;
 
 pub use digest::digest;
@@ -36,8 +38,11 @@ pub use progress::{Cursor, Membership, Report, Slots};
 pub use records::KINDS;
 pub use status::{PeerStatus, Status};
 pub use tombstones::count_tombstones;
+pub use uses::KeyUse;
 
-pub(crate) use journal::{Journal, float_increment, incremented_score, note_flush, note_tag, record, run_command};
+pub(crate) use journal::{
+    Journal, float_increment, incremented_score, keeps_expired_keys, note_flush, note_tag, record, run_command,
+};
 pub(crate) use progress::{Saved, Site};
 pub(crate) use tombstones::check_tombstones;
 
@@ -108,6 +113,22 @@ impl ProposalBuilder {
     /// As `adopt_sites`.
     pub fn sweep_cells(&mut self, on: &mut LeaderContext<'_>, env: Env, max: usize) -> Result<bool, EngineError> {
         self.in_site(on, env, |ctx| sweep::step(ctx, max))
+    }
+
+    /// The keys that clients have used since the last call, if the other sites need to know that for eviction.
+    ///
+    /// # Errors
+    /// As `adopt_sites`.
+    pub fn take_uses(&mut self, on: &mut LeaderContext<'_>, env: Env) -> Result<Vec<KeyUse>, EngineError> {
+        self.in_site(on, env, uses::take)
+    }
+
+    /// Counts another site's uses of keys like this one's.
+    ///
+    /// # Errors
+    /// As `adopt_sites`.
+    pub fn adopt_uses(&mut self, on: &mut LeaderContext<'_>, env: Env, uses: &[KeyUse]) -> Result<(), EngineError> {
+        self.in_site(on, env, |ctx| uses::adopt(ctx, uses))
     }
 
     /// Runs `work` if the shard is part of a site.

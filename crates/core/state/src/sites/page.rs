@@ -49,6 +49,9 @@ pub struct Pull {
     /// The epoch of the asker's leader; 0 if it has no branches. What an earlier leader had may be lost.
     #[prost(uint64, tag = "7")]
     pub(super) epoch: u64,
+    /// It has had all that the source had at this number, and needs no long value from before again. Earlier releases send 0.
+    #[prost(uint64, tag = "8")]
+    pub complete: u64,
 }
 
 /// The cells between two cursors, in their present state.
@@ -119,6 +122,9 @@ pub struct KeyChange {
     /// A bit for each collection that has members at the source, in this page or not.
     #[prost(uint32, tag = "6")]
     pub(super) live_collections: u32,
+    /// The head's values are left out, because the asker has them.
+    #[prost(bool, tag = "7")]
+    pub is_abridged: bool,
 }
 
 /// The cell of a field or member.
@@ -158,6 +164,9 @@ impl Pull {
     pub fn pass(&mut self, page: &Page) {
         self.cursor = page.to;
         self.stamps.clear();
+        if page.is_restart {
+            self.complete = 0;
+        }
     }
 }
 
@@ -182,6 +191,7 @@ pub(super) fn pulls(ctx: &mut Ctx<'_>, source: SiteId, slots: Slots) -> Outcome<
             stamps: stamps.clone(),
             sent_ms,
             epoch,
+            complete: if epoch == 0 { 0 } else { link.complete },
         })
     });
     Ok(pulls.collect())
@@ -261,6 +271,8 @@ fn read_cells(
     max: usize,
 ) -> Outcome<(Vec<KeyChange>, Option<u64>)> {
     let (start, asker) = (index_start(Kind::Feed, cursor.number.saturating_add(1)), Holder::new(pull.site, pull.epoch));
+    // A feed that starts again has another cursor than the pull.
+    let complete = if cursor == pull.cursor { pull.complete } else { 0 };
     let records::Scanned { records, mut next } =
         records::scan(ctx, &start, &[Kind::Feed as u8 + 1], max * SCANNED_PER_CELL)?;
     let (mut keys, mut opened, mut count, mut bytes) = (Vec::<KeyChange>::new(), BTreeMap::new(), 0, 0);
@@ -280,7 +292,12 @@ fn read_cells(
             Entry::Occupied(known) => known.into_mut(),
             Entry::Vacant(new) => {
                 let mut cells = KeyCells::read(ctx, progress, place.clone())?;
-                cells.load_string(ctx)?;
+                let is_abridged = cells.has_sent_values(complete);
+                if is_abridged {
+                    cells.head.omit_values()
+                } else {
+                    cells.load_string(ctx)?
+                }
                 let head = encode(&cells.head, &mut bytes);
                 keys.push(KeyChange {
                     db: place.db(),
@@ -289,6 +306,7 @@ fn read_cells(
                     head,
                     members: Vec::new(),
                     live_collections: cells.live_collections(),
+                    is_abridged,
                 });
                 new.insert((keys.len() - 1, Box::new(cells)))
             }

@@ -2,7 +2,7 @@
 
 use super::branches::Branches;
 use super::horizon::Horizon;
-use super::records::{NUMBERING_KEY, PROGRESS_KEY, epoch_key};
+use super::records::{NUMBERING_KEY, PROGRESS_KEY, epoch_key, lapsed_start};
 use crate::ctx::Ctx;
 use crate::records::{Kind, damaged};
 use crate::reply::Outcome;
@@ -233,6 +233,16 @@ impl Progress {
         self.membership.peers.contains(&site) && self.backfill.is_none() && !self.is_rolled_back
     }
 
+    /// Whether it may write renewals, lapsed keys and abridged pages. They need the same cluster version as branches.
+    pub fn has_current_format(&self) -> bool {
+        self.branches.are_enabled()
+    }
+
+    /// Whether an expired key lapses, rather than being deleted for all sites.
+    pub fn keeps_expired_keys(&self) -> bool {
+        self.has_current_format() && self.backfill.is_none()
+    }
+
     pub fn links_in(&self, slots: Slots) -> impl Iterator<Item = &Link> {
         self.links.iter().filter(move |link| link.slots.overlap(slots).is_some())
     }
@@ -282,6 +292,8 @@ pub(crate) struct Site {
     pub(super) first_tombstone: Bytes,
     /// The same for Chore records; `None` if there are none.
     pub(super) first_chore: Option<Bytes>,
+    /// The same for the index of lapsed keys.
+    pub(super) first_lapsed: Option<Bytes>,
     /// The same for the cells of slots that were given away.
     pub(super) first_foreign: Bytes,
     /// Why the backfill cannot go on.
@@ -307,6 +319,7 @@ impl Site {
             logged,
             first_tombstone: Bytes::from_static(&[Kind::Tombstone as u8]),
             first_chore: Some(Bytes::from_static(&[Kind::Chore as u8])),
+            first_lapsed: Some(lapsed_start(0)),
             first_foreign: Bytes::new(),
             obstacle: None,
             has_current_list: false,

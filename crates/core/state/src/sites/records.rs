@@ -4,6 +4,7 @@
 //!   38 | 01, 02, 03 epoch u64, 04 which u8                       progress, numbering, an ended epoch, a setting's stamp
 //!   38 | 05 site u32 branch u64, 06 number u64                   the joins of a branch; a join by its number in the feed
 //!   38 | 07 epoch u64 number u64                                 a lost state that another site has seen
+//!   38 | 08 deadline u64 | the key of a head cell               a lapsed key
 //!   39 | db u32 | slot u16 | hash u32 | length u32 | key         a head cell
 //!   3a | the same | collection u8 | member                       a member cell
 //!   3b | number u64 | db u32 | slot u16                          the feed: who has this state u32 | the cell's key
@@ -48,6 +49,27 @@ pub(super) fn logged_join_key(number: u64) -> Bytes {
 
 pub(super) fn lost_key(lost: Point) -> Bytes {
     [&[Kind::Site as u8, 7][..], &lost.epoch.to_be_bytes(), &lost.position.to_be_bytes()].concat().into()
+}
+
+const LAPSED: u8 = 8;
+
+/// Where the index of lapsed keys has those from this deadline on.
+pub(super) fn lapsed_start(at_ms: u64) -> Bytes {
+    [&[Kind::Site as u8, LAPSED][..], &at_ms.to_be_bytes()].concat().into()
+}
+
+pub(super) fn lapsed_end() -> Bytes {
+    Bytes::from_static(&[Kind::Site as u8, LAPSED + 1])
+}
+
+pub(super) fn lapsed_key(at_ms: u64, place: &Place) -> Bytes {
+    [&lapsed_start(at_ms)[..], &place.0].concat().into()
+}
+
+/// The deadline and the key of the head cell in a record of that index.
+pub(super) fn parse_lapsed(key: &Bytes) -> Result<(u64, Bytes), EngineError> {
+    let at_ms = key.get(2..).and_then(<[u8]>::first_chunk).ok_or_else(|| damaged("a lapsed key is cut short"))?;
+    Ok((u64::from_be_bytes(*at_ms), key.slice(2 + at_ms.len()..)))
 }
 
 /// The types of collections. If a key has members of several, the first is visible. Their positions are persisted.
@@ -132,7 +154,7 @@ pub(super) struct Stored {
     pub cell: Cell,
 }
 
-/// What a site knows about a key's member cells. It follows the head cell in its record, and is not sent.
+/// What a site knows about a key beside its head cell. It follows the head cell in its record, and is not sent.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) struct Summary {
     /// The marker of the last flush that the head reflects.
@@ -143,6 +165,10 @@ pub(super) struct Summary {
     pub live: [u64; 3],
     /// For each collection, a marker: its cells up to this number count as removed.
     pub cleared: [u64; 3],
+    /// The deadline of a lapsed key; otherwise 0.
+    pub lapsed_ms: u64,
+    /// If the head has a long value: a number of the feed at which it had all its values. 0 if none is known.
+    pub values_number: u64,
 }
 
 impl Stored {
@@ -154,6 +180,10 @@ impl Stored {
             let numbers = [summary.flushed, summary.members].into_iter().chain(summary.live).chain(summary.cleared);
             numbers.for_each(|number| out.put_varint(number));
         }
+        if (summary.lapsed_ms, summary.values_number) != (0, 0) {
+            out.put_varint(summary.lapsed_ms);
+            out.put_varint(summary.values_number);
+        }
         out.into()
     }
 
@@ -162,10 +192,8 @@ impl Stored {
             let stored = Stored { number: r.varint()?, cell: Cell::read(r)? };
             let mut next = || if r.remaining() == 0 { Ok(0) } else { r.varint() };
             let (flushed, members) = (next()?, next()?);
-            Ok((
-                stored,
-                Summary { flushed, members, live: [next()?, next()?, next()?], cleared: [next()?, next()?, next()?] },
-            ))
+            let (live, cleared) = ([next()?, next()?, next()?], [next()?, next()?, next()?]);
+            Ok((stored, Summary { flushed, members, live, cleared, lapsed_ms: next()?, values_number: next()? }))
         };
         value
             .map_or(Ok(Default::default()), |value| read(&mut Reader::new(value)))

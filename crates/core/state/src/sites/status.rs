@@ -1,6 +1,7 @@
 //! What a leader tells the rest of its node about its site.
 
 use super::progress::{Link, Membership, Progress};
+use super::records::parse_lapsed;
 use crate::overlay::Overlay;
 use crdt::SiteId;
 use std::sync::Arc;
@@ -31,6 +32,9 @@ pub struct PeerStatus {
 /// A source answers several times within this time, even if it has no changes.
 const SILENCE_MS: u64 = 1_500;
 
+/// Sites that are in touch confirm an expiry within this time, which spares the key a lapse.
+const LAPSE_DELAY_MS: u64 = 1_000;
+
 impl Status {
     /// The list of sites in the shard's log, with its present slots.
     #[must_use]
@@ -42,6 +46,12 @@ impl Status {
     #[must_use]
     pub fn has_branches(&self) -> bool {
         self.progress.branches.are_enabled()
+    }
+
+    /// Whether its expired keys lapse, and so outlast the commands that find them.
+    #[must_use]
+    pub fn keeps_expired_keys(&self) -> bool {
+        self.progress.keeps_expired_keys()
     }
 
     /// Whether it has stopped, because it lost committed state while it had no branches.
@@ -89,7 +99,20 @@ impl Overlay {
         self.numbers.site.as_mut().is_some_and(|site| !std::mem::replace(&mut site.has_current_list, true))
     }
 
-    /// Keys whose deadline is before this time may be swept. A site waits until no other site can have renewed them.
+    /// Keys whose deadline is before this time leave the visible records. Beyond the expiry horizon, they only lapse.
+    #[must_use]
+    pub fn sweep_limit(&self, now_ms: u64) -> u64 {
+        let may_lapse = self.numbers.site.as_ref().is_some_and(|site| site.progress.keeps_expired_keys());
+        self.expiry_horizon(now_ms).max(if may_lapse { now_ms.saturating_sub(LAPSE_DELAY_MS) } else { 0 })
+    }
+
+    /// The first deadline among the lapsed keys, or an earlier time.
+    #[must_use]
+    pub fn first_lapsed_ms(&self) -> Option<u64> {
+        Some(parse_lapsed(self.numbers.site.as_ref()?.first_lapsed.as_ref()?).ok()?.0)
+    }
+
+    /// Keys whose deadline is before this time may be deleted. A site waits until no other site can have renewed them.
     #[must_use]
     pub fn expiry_horizon(&self, now_ms: u64) -> u64 {
         let Some(site) = &self.numbers.site else { return now_ms };

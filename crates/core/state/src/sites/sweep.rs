@@ -4,7 +4,7 @@ use super::cells::{KeyCells, delete_cell};
 use super::horizon::Horizon;
 use super::progress::Progress;
 use super::records::{self, Place, Stored, TAGS, index_start, number_of_index};
-use super::{backfill, branches, visible};
+use super::{backfill, branches, lapsed, visible};
 use crate::ctx::Ctx;
 use crate::records::{Kind, slots_range};
 use crate::reply::Outcome;
@@ -26,6 +26,7 @@ pub(super) fn step(ctx: &mut Ctx<'_>, max: usize) -> Outcome<bool> {
         | backfill::step(ctx, max)?
         | continue_flush(ctx, max)?
         | continue_chore(ctx, max)?
+        | lapsed::sweep(ctx, max)?
         | collect(ctx, max)?)
 }
 

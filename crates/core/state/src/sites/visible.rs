@@ -17,6 +17,9 @@ use std::ops::ControlFlow;
 
 /// Brings a key's visible records up to its head, whose string is loaded, and to the `changed` members.
 pub(super) fn show(ctx: &mut Ctx<'_>, cells: &KeyCells, changed: Vec<Member>) -> Outcome<()> {
+    if cells.lapsed_at().is_some() {
+        return Ok(());
+    }
     let (env, journal) = (ctx.env, std::mem::replace(&mut ctx.journal, Journal::Merging));
     // At time 0 no writer deletes an expired key, whose deadline another site may have renewed.
     ctx.env = Env { db: cells.place.db() as u16, now_ms: 0, large_values: true, extended_formats: true, ..env };
@@ -85,6 +88,15 @@ fn show_members(ctx: &mut Ctx<'_>, key: &[u8], kind: Type, members: Vec<Member>)
         }
     }
     Ok(())
+}
+
+/// The number of a visible collection's members.
+pub(super) fn count_members(name: &Name, record: &Record) -> Outcome<u64> {
+    match record.head.kind {
+        Type::Hash => hashes::fields(name, record.clone())?.count(),
+        Type::Set => sets::len(name, record),
+        _ => zsets::len(name, record),
+    }
 }
 
 /// About `max` visible members of a collection from a position on, and the position of the next.

@@ -32,6 +32,8 @@ impl History {
         self.check_tally(first)?;
         self.check_branches(first, self.members[1])?;
         self.require_none(&[Kind::Tombstone, Kind::Chore])?;
+        let lapsed = self.members.iter().find_map(|id| Some((id, self.sites[id].shard.lapsed_keys().pop()?)));
+        require(lapsed.is_none() || self.mix.skew_ms_max > 0, || format!("a lapsed key is never deleted: {lapsed:?}"))?;
         self.flush(first, 0)?;
         self.flush(first, database(TALLY))?;
         self.settle()?;

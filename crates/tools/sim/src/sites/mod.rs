@@ -58,6 +58,8 @@ enum Case {
     Flush,
     HiddenKeySpared,
     KeyExpired,
+    KeyLapsed,
+    KeyRevived,
     LargeTypeUncovered,
     PageAwayFromCursor,
     PageOfRemovedSite,
@@ -70,6 +72,7 @@ enum Case {
     TypeUncovered,
     UnnoticedRollback,
     Upgrade,
+    ValueOmitted,
     WriteOnOldCopy,
 }
 

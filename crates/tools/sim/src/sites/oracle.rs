@@ -21,12 +21,19 @@ pub struct Author {
     pub now_ms: u64,
     /// Unique for each command of a history.
     pub command: u64,
+    /// Whether a change of a deadline alone is a renewal, as from cluster version 26 on.
+    pub renews: bool,
+    /// Whether only a write deletes an expired key, as from then on after the backfill.
+    pub keeps_expired_keys: bool,
 }
 
-/// Identifies a write among those of one [`Writes`]. The latest time wins, then the newer site, then the greater value.
+/// Identifies a write among those of one [`Writes`]. The latest time wins, then the latest renewal, then the newer site, then the
+/// greater value.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 struct WriteId {
     time: u64,
+    /// For a change of a deadline alone: its own time. `time` is then that of the value which it was meant for.
+    renewed: u64,
     site: u32,
     command: u64,
 }
@@ -47,7 +54,7 @@ impl<T: Clone> Writes<T> {
     where
         T: Ord,
     {
-        self.live().max_by_key(|(id, value)| (id.time, id.site, *value)).map(|(_, value)| value)
+        self.live().max_by_key(|(id, value)| (id.time, id.renewed, id.site, *value)).map(|(_, value)| value)
     }
 
     /// Whether a write of a command up to this one is live here, and removed in `other`.
@@ -60,7 +67,7 @@ impl<T: Clone> Writes<T> {
     }
 
     fn add(&mut self, Author { site, command, .. }: Author, time: u64, value: T) {
-        self.all.insert(WriteId { time, site, command }, value);
+        self.all.insert(WriteId { time, renewed: 0, site, command }, value);
     }
 
     fn remove(&mut self) {
@@ -225,6 +232,16 @@ impl KeyWrites {
         self.deadlines.replace(author, self.deadlines.time_after(author.now_ms), deadline);
     }
 
+    fn renew_deadline(&mut self, author: Author, deadline: Option<u64>) {
+        if !author.renews {
+            return self.set_deadline(author, deadline);
+        }
+        let (time, renewed) = self.deadlines.live().map(|(id, _)| (id.time, id.renewed)).max().unwrap_or_default();
+        let (time, renewed) = (time.max(CREATED), author.now_ms.max(renewed + 1));
+        self.deadlines.remove();
+        self.deadlines.all.insert(WriteId { time, renewed, site: author.site, command: author.command }, deadline);
+    }
+
     fn overwrite(&mut self, mut author: Author, value: &Value) {
         if value.kind == Type::String {
             author.now_ms = self.element(STRING).values.time_after(author.now_ms);
@@ -275,6 +292,11 @@ impl Oracle {
                 return true;
             }
         }
+        let is_expired = shown.as_ref().and_then(|value| value.deadline).is_some_and(|at| at < author.now_ms);
+        if is_expired && author.keeps_expired_keys && matches!(operation, Operation::Remove(..) | Operation::Expire(_))
+        {
+            return true;
+        }
         let (old, writes) = (self.unexpired(author, key, shown), self.key_mut(key));
         if old.as_ref().is_some_and(|old| is_refused(old, operation)) {
             return false;
@@ -297,6 +319,7 @@ impl Oracle {
                 writes.open(author, *kind, is_new);
                 writes.element((*kind, *member)).increments.add(author, 0, *by);
             }
+            Operation::Delete if author.keeps_expired_keys => writes.delete(author),
             _ if is_new => {}
             Operation::Remove(kind, named) if !members.clone().all(|member| named.contains(member)) => {
                 for member in members.filter(|member| named.contains(member)) {
@@ -309,7 +332,7 @@ impl Oracle {
             Operation::Expire(deadline) => {
                 writes.remove_types_but(old.as_ref().map(|old| old.kind));
                 if *deadline != writes.deadline() {
-                    writes.set_deadline(author, *deadline);
+                    writes.renew_deadline(author, *deadline);
                 }
             }
         }

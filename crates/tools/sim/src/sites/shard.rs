@@ -1,6 +1,6 @@
 //! The one shard of a site: the real evaluator, with a queue in place of the log and a map in place of the engine.
 
-use super::operation::{Key, Type, Value, database};
+use super::operation::{KEYS, Key, Type, Value, database};
 use bytes::Bytes;
 use command::{Command, Reply, SlotRange};
 use state::records::Kind;
@@ -31,6 +31,10 @@ pub const TIME_ZERO: Env = Env {
 const INTACT: &str = "a site's records are consistent";
 /// The bytes before the user's key in the record key of a cell.
 const CELL_PREFIX_BYTES: usize = 15;
+
+/// The index of lapsed keys, and the bytes before the key of the head cell in its records.
+const LAPSED_INDEX: [u8; 2] = [Kind::Site as u8, 8];
+const LAPSED_PREFIX_BYTES: usize = 10;
 
 /// Applied state. `M` is what the checker knows about it.
 #[derive(Clone, Default)]
@@ -183,8 +187,38 @@ impl<M: Clone> Shard<M> {
         }
     }
 
-    /// Reads a key with commands. They run at time 0, so that a key is also compared while its deadline hides it.
+    /// Reads a key with commands. They run at time 0, so that a key is also compared while its deadline hides it. A lapsed key is
+    /// read from a copy of the shard whose clock was set back to then.
     pub fn read(&mut self, key: Key) -> Option<Value> {
+        let shown = self.read_shown(key);
+        if !self.lapsed_keys().contains(&key) {
+            return shown;
+        }
+        let records = Records(self.records(&[], &[u8::MAX]));
+        let mut copy = Shard::start(Disk { records, stamp_ms: 0, model: () }, 0, Rng::new(0));
+        while copy.lead(|builder, on, env| builder.sweep_cells(on, env, usize::MAX)) {}
+        copy.read_shown(key)
+    }
+
+    /// The keys in the index of lapsed keys.
+    pub fn lapsed_keys(&self) -> Vec<Key> {
+        let index = self.records(&LAPSED_INDEX, &[LAPSED_INDEX[0], LAPSED_INDEX[1] + 1]);
+        let name = |record: &Bytes| record.slice(LAPSED_PREFIX_BYTES + CELL_PREFIX_BYTES..);
+        KEYS.into_iter().filter(|key| index.keys().any(|record| name(record) == key)).collect()
+    }
+
+    /// The leader's records in a range.
+    fn records(&self, start: &[u8], end: &[u8]) -> BTreeMap<Bytes, Bytes> {
+        let mut records = BTreeMap::new();
+        let scanned = Merged::new(&self.disk.records, &self.overlay).scan(start, end, &mut |key, value| {
+            records.insert(Bytes::copy_from_slice(key), value.clone());
+            ControlFlow::Continue(())
+        });
+        scanned.expect(INTACT);
+        records
+    }
+
+    fn read_shown(&mut self, key: Key) -> Option<Value> {
         let mut ask = |name: &str, rest: &str| {
             let (command, db) = (parse(&format!("{name} {key} {rest}")), database(key));
             words(self.lead(|builder, on, env| builder.evaluate(on, Env { db, now_ms: 0, ..env }, &command)).reply)
@@ -212,17 +246,11 @@ impl<M: Clone> Shard<M> {
     }
 
     fn has_cell(&self, kind: Kind, is_meant: impl Fn(&[u8]) -> bool) -> bool {
-        let (mut found, kind) = (false, kind as u8);
-        let scanned =
-            Merged::new(&self.disk.records, &self.overlay).scan(&[kind], &[kind + 1], &mut |record, value| {
-                if !found && is_meant(&record[CELL_PREFIX_BYTES..]) {
-                    let reader = &mut Reader::new(value.clone());
-                    found = !reader.varint().and_then(|_| crdt::Cell::read(reader)).expect(INTACT).is_tombstone();
-                }
-                ControlFlow::Continue(())
-            });
-        scanned.expect(INTACT);
-        found
+        self.records(&[kind as u8], &[kind as u8 + 1]).into_iter().any(|(record, value)| {
+            let reader = &mut Reader::new(value);
+            is_meant(&record[CELL_PREFIX_BYTES..])
+                && !reader.varint().and_then(|_| crdt::Cell::read(reader)).expect(INTACT).is_tombstone()
+        })
     }
 }
 

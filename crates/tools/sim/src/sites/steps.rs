@@ -9,7 +9,10 @@ use state::sites::{Answer, MemberChange, Membership, Pull};
 impl History {
     fn author(&mut self, site: SiteId) -> Author {
         self.commands += 1;
-        Author { site, now_ms: self.shard(site).now_ms, command: self.commands }
+        let shard = &self.sites[&site].shard;
+        let rules = shard.status().map(|status| (status.has_branches(), status.keeps_expired_keys()));
+        let (renews, keeps_expired_keys) = rules.unwrap_or_default();
+        Author { site, now_ms: shard.now_ms, command: self.commands, renews, keeps_expired_keys }
     }
 
     /// Compares all keys of a site with its oracle.
@@ -82,7 +85,8 @@ impl History {
         self.note(id, format!("FLUSHDB of database {db}"));
         let (author, shard) = (self.author(id), self.shard(id));
         // A collection that is not shown yet does not count as a key.
-        let is_empty = KEYS.into_iter().all(|key| database(key) != db || shard.read(key).is_none());
+        let is_empty =
+            !author.keeps_expired_keys && KEYS.into_iter().all(|key| database(key) != db || shard.read(key).is_none());
         shard.run(db, &["FLUSHDB".to_owned()]);
         KEYS.into_iter()
             .filter(|key| database(key) == db && !is_empty)
@@ -146,7 +150,13 @@ impl History {
     pub(super) fn merge(&mut self, id: SiteId, parcel: &Parcel) -> Checked {
         let (Parcel { page, source, .. }, shard) = (parcel, self.shard(id));
         let (from, is_peer) = (page.site, shard.model.peers.contains(&page.site));
+        let (lapsed, is_abridged) = (shard.lapsed_keys(), page.keys.iter().any(|change| change.is_abridged));
         if !shard.lead(|builder, on, env| builder.merge_page(on, env, page)) {
+            let may_lack_value = is_abridged && !self.snapshots.has_rolled_back;
+            let next = may_lack_value.then(|| self.pull(id, from)).flatten();
+            require(next.is_none_or(|pull| pull.cursor != page.from || pull.complete > 0), || {
+                format!("a page of site {from} leaves out a value that site {id} lacks")
+            })?;
             self.cover(if is_peer { Case::PageAwayFromCursor } else { Case::PageOfRemovedSite }, true);
             return self.compare(id);
         }
@@ -160,6 +170,8 @@ impl History {
             self.note_doubt(id, key, from, source);
             self.receive(id, key, parcel);
         }
+        self.cover(Case::ValueOmitted, is_abridged);
+        lapsed.into_iter().for_each(|key| self.note_revival(id, key));
         self.cover(
             if page.is_restart { Case::FeedRestarted } else { Case::UnnoticedRollback },
             source.staleness.is_restored(),
@@ -170,6 +182,15 @@ impl History {
             format!("merges {}..{} of site {from}: {keys:?}, {:?}", page.from.number, page.to.number, page.report),
         );
         self.compare(id)
+    }
+
+    /// After a merge into a key that had lapsed. A large one returns in steps.
+    fn note_revival(&mut self, id: SiteId, key: Key) {
+        let shard = self.shard(id);
+        let writes = shard.model.oracle.key(key);
+        let has_returned = writes.value().is_some() && !shard.lapsed_keys().contains(&key);
+        shard.model.uncovering.extend((has_returned && writes.elements().count() > MEMBERS_AT_ONCE).then_some(key));
+        self.cover(Case::KeyRevived, has_returned);
     }
 
     /// A page brings what its source knew about the elements that it names. At the end of the feed, the asker must have all
@@ -205,8 +226,11 @@ impl History {
 
     /// A step of background work. The oracle follows its deletions if they are allowed. Returns whether more is left.
     pub(super) fn sweep(&mut self, id: SiteId, max: usize) -> Checked<bool> {
+        let lapsed = self.shard(id).lapsed_keys();
+        self.cover(Case::KeyLapsed, !lapsed.is_empty());
         let has_more = self.shard(id).lead(|builder, on, env| builder.sweep_cells(on, env, max));
         self.note(id, format!("sweeps {max} cells"));
+        lapsed.into_iter().try_for_each(|key| self.follow_expiry(id, key))?;
         KEYS.into_iter().try_for_each(|key| self.follow_deadline_removal(id, key))?;
         let shard = self.shard(id);
         let covered =

@@ -252,7 +252,8 @@ impl<R: Clone> Transactions<R> {
                 participant.serve_transfer(Message { id, round, body }, mail, proposer, cx)?;
             }
             Some(Body::Page(_) | Body::Staged(_) | Body::Lapsed(()) | Body::DiskFull(())) => {
-                if coordinator.transfer_answered(from, Message { id, round, body }, mail, proposer, cx) {
+                let is_voting = coordinator.transfer_answered(from, Message { id, round, body }, mail, proposer, cx);
+                if is_voting {
                     self.count_vote(id, self.mail.shard, true, is_sealed, proposer, cx)?;
                 }
             }
