@@ -26,6 +26,8 @@ RULES = [
     ("HSET k a 1 b 2", "HSET k c 3", "DEL k", "HGETALL k", [b"c", b"3"]),
     ("SET k 1 EXAT 4000000000", "DEL k", "INCR k", "EXPIRETIME k", 4000000000),
     ("SET k 1", "EXPIREAT k 4000000009", "EXPIREAT k 4000000000", "EXPIRETIME k", 4000000000),
+    ("SET k old", "SET k new EXAT 4000000000", "EXPIREAT k 4000000009", "EXPIRETIME k", 4000000000),
+    ("SET k old", "SET k new", "EXPIREAT k 4000000009", "EXPIRETIME k", -1),
     ("PING", "SET k text", "HSET k a 1", "TYPE k", "string"),
 ]
 
@@ -117,6 +119,7 @@ def test_a_third_site_relays_and_a_merge_raises_events(regions):
     with regions.cut("eu", "us"):
         eu.call("HSET", "cart", "apples", 1)
         assert us.read()[-2:] == [b"__keyevent@0__:hset", b"cart"]
+        assert eu.call("POLDER", "WAITSITES", 2, 0) == 2
 
 
 def test_a_renewed_session_survives_a_partition(regions):
@@ -126,10 +129,26 @@ def test_a_renewed_session_survives_a_partition(regions):
     with regions.cut("eu", "us"):
         eu.pipeline([("PEXPIRE", key, 50) for key in ("renewed", "idle")])
         time.sleep(0.5)
-        assert eu.call("EXISTS", "renewed", "idle") == 0
+        assert eu.call("EXPIRE", "renewed", 600) == eu.call("EXISTS", "renewed", "idle") == 0
+        proc.wait_for("the keys to lapse", lambda: eu.call("DBSIZE") == 0)
         us.call("EXPIRE", "renewed", contents.LATER)
     proc.wait_for("the sweep", lambda: eu.call("DBSIZE") == us.call("DBSIZE") == 1)
     assert eu.call("GET", "renewed") == b"1"
+
+
+@pytest.mark.parametrize("policy", ["allkeys-lru", "allkeys-lfu"])
+def test_eviction_spares_the_keys_that_another_site_uses(regions, policy):
+    eu, us = pair(regions, policy)
+    hot = [f"hot{number}" for number in range(100)]
+    eu.call("CONFIG", "SET", "maxmemory", "2mb", "maxmemory-policy", policy, "maxmemory-samples", 10)
+    eu.pipeline([("SET", key, "v") for key in hot])
+    for batch in range(50):
+        synchronize(eu, us)
+        us.call("MGET", *hot)
+        eu.pipeline([("SET", f"cold{batch}:{number}", "v" * 1000) for number in range(70)])
+        time.sleep(0.2)
+    assert eu.call("DBSIZE") < 2500
+    assert eu.call("EXISTS", *hot) >= 95
 
 
 def test_sharded_sites_split_while_they_count(regions):

@@ -351,6 +351,7 @@ impl Held {
                 }
             };
             page.made_ms += waited.as_millis() as u64;
+            page.acks = proposer.overlay.site_status().map(|status| status.acks_for(&self.pull)).unwrap_or_default();
             self.pull.pass(&page);
             (self.checked, self.sent) = (None, (self.sent.0 + 1, self.sent.1 + page.encoded_len()));
             let is_last = page.report.is_some() || self.sent.0 >= WINDOW_PAGES || self.sent.1 >= WINDOW_BYTES;

@@ -149,13 +149,14 @@ pub(crate) fn run_command(ctx: &mut Ctx<'_>, row: &Row, cmd: &Command) -> Outcom
     cmd.check_merges(progress.membership.allows_conditions).map_err(Stop::Reply)?;
     let names_its_cells = matches!(cmd.spec.group, Group::String | Group::Hash) || cmd.spec.has(Trait::NamesItsCells);
     let is_guarded = !names_its_cells || cmd.size_bytes() > SMALL_COMMAND_BYTES || progress.branches.doubts_deadlines;
+    let setting = setting.map(|which| settings::read(ctx, which).map(|before| (which, before))).transpose()?;
     if is_guarded {
         ctx.staging()?.save();
     }
     let (outcome, edits) = (dispatch::run_row(ctx, row, cmd), ctx.journal.take());
     let recorded = match (&outcome, setting) {
         (Err(Stop::Engine(_)), _) => Ok(()),
-        (Ok(_), Some(setting)) => settings::note_change(ctx, setting),
+        (Ok(_), Some((which, before))) => settings::note_change(ctx, which, before),
         _ => edits.into_iter().try_for_each(|edit| record_edit(ctx, edit, is_guarded)),
     };
     if is_guarded {

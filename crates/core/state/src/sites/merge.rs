@@ -2,16 +2,20 @@
 
 use super::cells::{Holder, KeyCells, Member, VISITED_AT_ONCE};
 use super::horizon::Horizon;
-use super::page::{KeyChange, Page};
+use super::page::{KeyChange, Page, RetentionCap};
 use super::progress::{Link, Progress};
 use super::records::{COLLECTIONS, Place, TAGS};
 use super::{branches, lapsed, settings, visible};
 use crate::ctx::Ctx;
+use crate::records::Cap;
 use crate::reply::Outcome;
 use bytes::Bytes;
 use crdt::{Cell, Dot};
 use std::sync::Arc;
 use stdx::codec::Reader;
+
+/// A link's time is logged once in such an interval even without news, so that the next leader knows the lag.
+const LOGGED_SYNC_MS: u64 = 15_000;
 
 /// The decoded cells of a key.
 struct Incoming {
@@ -20,6 +24,7 @@ struct Incoming {
     members: Vec<Member>,
     live_collections: u32,
     is_abridged: bool,
+    cap: Option<Cap>,
 }
 
 impl Incoming {
@@ -37,6 +42,7 @@ impl Incoming {
             members,
             live_collections: change.live_collections,
             is_abridged: change.is_abridged,
+            cap: change.cap.and_then(RetentionCap::to_cap),
         })
     }
 
@@ -124,7 +130,9 @@ fn advance_link(ctx: &mut Ctx<'_>, at: usize, page: &Page, theirs: &Horizon) -> 
             Link { complete: page.to.number, report: page.report, synced_ms: page.made_ms, received_ms: now_ms, ..new };
     }
     // A report alone is not worth an entry: the next leader gets another.
-    let is_only_report = (new.cursor, new.complete) == (old.cursor, old.complete) && horizon == site.progress.horizon;
+    let logged = |link: Link| (link.cursor, link.complete, link.synced_ms / LOGGED_SYNC_MS);
+    let is_only_report = logged(new) == logged(old) && horizon == site.progress.horizon;
+    site.relays.follow(page);
     let advance = |progress: &mut Progress| {
         (progress.links[at], progress.horizon, progress.branches.caught_up_at) = (new, horizon, caught_up_at);
         progress.links.extend(old.slots.without(page.slots).map(|slots| Link { slots, ..old }));
@@ -197,6 +205,9 @@ fn merge_key(
         changed.extend(cells.visit_members(ctx, &cells.place.member_key(uncovered, &[]), VISITED_AT_ONCE)?);
     }
     visible::show(ctx, &cells, changed)?;
+    if let Some(cap) = incoming.cap.filter(|_| cells.head.deadline() == incoming.head.deadline()) {
+        visible::show_cap(ctx, &cells, cap)?;
+    }
     // The source may not have had a retention rule yet.
     let is_unlimited = cells.place.db() < TAGS
         && cells.head.deadline().is_none()

@@ -4,14 +4,16 @@ use super::branches::{self, Join};
 use super::cells::{Holder, KeyCells};
 use super::horizon::Horizon;
 use super::progress::{Cursor, Link, Numbering, Progress, Report, Slots, decode};
-use super::records::{self, NUMBERING_KEY, Place, epoch_key, index_start, lost_key, number_of_index};
+use super::records::{self, NUMBERING_KEY, Place, TAGS, epoch_key, index_start, lost_key, number_of_index};
+use super::relays::Ack;
 use super::settings::{self, Setting, Stamp};
 use crate::ctx::Ctx;
 use crate::directory::Directory;
 use crate::env::{Env, Layout};
 use crate::read::reader;
-use crate::records::{Kind, damaged};
+use crate::records::{Cap, Kind, Record, damaged};
 use crate::reply::{Outcome, Stop};
+use crate::subjects::Policy;
 use bytes::Bytes;
 use crdt::{Cell, SiteId};
 use std::collections::BTreeMap;
@@ -52,6 +54,9 @@ pub struct Pull {
     /// It has had all that the source had at this number, and needs no long value from before again. Earlier releases send 0.
     #[prost(uint64, tag = "8")]
     pub complete: u64,
+    /// The sites that it does not hear from.
+    #[prost(uint32, repeated, tag = "9")]
+    pub(super) unreached: Vec<SiteId>,
 }
 
 /// The cells between two cursors, in their present state.
@@ -99,6 +104,9 @@ pub struct Page {
     /// Its cells may hold a stale deadline beside a new key of the same name.
     #[prost(bool, tag = "14")]
     pub(super) doubts_deadlines: bool,
+    /// What the sites that the asker does not hear from have acknowledged to the source's leader.
+    #[prost(message, repeated, tag = "15")]
+    pub acks: Vec<Ack>,
 }
 
 /// Cells of one key. The head always comes along, so that no member appears without its deadline.
@@ -125,6 +133,28 @@ pub struct KeyChange {
     /// The head's values are left out, because the asker has them.
     #[prost(bool, tag = "7")]
     pub is_abridged: bool,
+    /// Set if the head's deadline comes from a retention rule.
+    #[prost(message, optional, tag = "8")]
+    pub(super) cap: Option<RetentionCap>,
+}
+
+/// A [`Cap`] in a page. With it, any site can take the deadline back when the rule is removed.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub(super) struct RetentionCap {
+    #[prost(uint64, tag = "1")]
+    own_expire_ms: u64,
+    #[prost(uint64, tag = "2")]
+    max_age_ms: u64,
+}
+
+impl RetentionCap {
+    fn of(cap: Cap) -> RetentionCap {
+        RetentionCap { own_expire_ms: cap.own_expire_ms, max_age_ms: cap.max_age_ms.get() }
+    }
+
+    pub fn to_cap(self) -> Option<Cap> {
+        Some(Cap { own_expire_ms: self.own_expire_ms, max_age_ms: self.max_age_ms.try_into().ok()? })
+    }
 }
 
 /// The cell of a field or member.
@@ -180,6 +210,10 @@ pub(super) fn pulls(ctx: &mut Ctx<'_>, source: SiteId, slots: Slots) -> Outcome<
         staging.change_progress(|_| {});
     }
     let (progress, stamps, sent_ms) = (ctx.staging()?.site().progress.clone(), settings::stamps(ctx)?, ctx.env.now_ms);
+    let is_unreached = |site: &SiteId| {
+        *site != source
+            && progress.links_in(progress.membership.slots).any(|link| link.site == *site && link.is_silent(sent_ms))
+    };
     let links = progress.links.iter().filter(|link| link.site == source && progress.exchanges_with(source));
     let pulls = links.filter_map(|link| {
         let slots = link.slots.overlap(slots)?.overlap(progress.membership.slots)?;
@@ -192,6 +226,7 @@ pub(super) fn pulls(ctx: &mut Ctx<'_>, source: SiteId, slots: Slots) -> Outcome<
             sent_ms,
             epoch,
             complete: if epoch == 0 { 0 } else { link.complete },
+            unreached: progress.membership.peers.iter().copied().filter(is_unreached).collect(),
         })
     });
     Ok(pulls.collect())
@@ -232,9 +267,12 @@ pub fn answer(
     let cursor = if is_restart { Cursor { resent: now.last, ..Cursor::default() } } else { pull.cursor };
     let rng = &mut Rng::new(0);
     let ctx = &mut reader(view, directory, Env::at(0, Layout::Colocated), rng);
-    let read = read_cells(ctx, &progress, pull, cursor, max).and_then(|cells| {
+    let read = read_cells(ctx, &progress, pull, cursor, max).and_then(|(mut keys, next)| {
+        if !keys.is_empty() && !Policy::read(view)?.rules.retention.is_empty() {
+            keys.iter_mut().filter(|key| key.db < TAGS).try_for_each(|key| add_cap(ctx, key))?;
+        }
         let joins = branches::joins_between(ctx, cursor.seen.last, now.last, pull.slots)?;
-        Ok((cells, joins, settings::newer(ctx, &pull.stamps)?))
+        Ok(((keys, next), joins, settings::newer(ctx, &pull.stamps)?))
     });
     let ((keys, next), joins, settings) = read.map_err(|stop| match stop {
         Stop::Engine(error) => error,
@@ -259,6 +297,7 @@ pub fn answer(
         horizon: progress.horizon.within(pull.slots),
         horizon_elsewhere: progress.horizon_elsewhere.within(pull.slots),
         doubts_deadlines: progress.branches.doubts_deadlines,
+        acks: Vec::new(),
     }))
 }
 
@@ -307,6 +346,7 @@ fn read_cells(
                     members: Vec::new(),
                     live_collections: cells.live_collections(),
                     is_abridged,
+                    cap: None,
                 });
                 new.insert((keys.len() - 1, Box::new(cells)))
             }
@@ -317,6 +357,13 @@ fn read_cells(
         }
     }
     Ok((keys, next.as_deref().map(number_of_index)))
+}
+
+fn add_cap(ctx: &mut Ctx<'_>, change: &mut KeyChange) -> Outcome<()> {
+    let name = ctx.name_in(change.db as u16, &change.key)?;
+    let record = ctx.get(name.record())?.as_ref().map(Record::decode).transpose()?;
+    change.cap = record.and_then(|record| record.head.cap).map(RetentionCap::of);
+    Ok(())
 }
 
 fn encode(cell: &Cell, page_bytes: &mut usize) -> Bytes {

@@ -3,6 +3,7 @@
 use super::branches::Branches;
 use super::horizon::Horizon;
 use super::records::{NUMBERING_KEY, PROGRESS_KEY, epoch_key, lapsed_start};
+use super::relays::Relays;
 use crate::ctx::Ctx;
 use crate::records::{Kind, damaged};
 use crate::reply::Outcome;
@@ -146,6 +147,16 @@ pub(super) struct Link {
     /// When it arrived.
     #[prost(uint64, tag = "7")]
     pub received_ms: u64,
+}
+
+impl Link {
+    /// A source answers several times within this time, even if it has no changes.
+    const SILENCE_MS: u64 = 1_500;
+
+    /// Whether no page has reached the end of the feed for a while.
+    pub fn is_silent(&self, now_ms: u64) -> bool {
+        now_ms.saturating_sub(self.received_ms) >= Link::SILENCE_MS
+    }
 }
 
 /// A flush whose tombstones are not all written.
@@ -300,6 +311,7 @@ pub(crate) struct Site {
     pub(super) obstacle: Option<&'static str>,
     /// The list of sites has every site that was added before this process started.
     pub(super) has_current_list: bool,
+    pub(super) relays: Relays,
 }
 
 /// What a savepoint restores.
@@ -323,6 +335,7 @@ impl Site {
             first_foreign: Bytes::new(),
             obstacle: None,
             has_current_list: false,
+            relays: Relays::default(),
         })
     }
 

@@ -4,7 +4,8 @@
 //!   38 | 01, 02, 03 epoch u64, 04 which u8                       progress, numbering, an ended epoch, a setting's stamp
 //!   38 | 05 site u32 branch u64, 06 number u64                   the joins of a branch; a join by its number in the feed
 //!   38 | 07 epoch u64 number u64                                 a lost state that another site has seen
-//!   38 | 08 deadline u64 | the key of a head cell               a lapsed key
+//!   38 | 08 deadline u64 | the key of a head cell                a lapsed key
+//!   38 | 09                                                      the stamps of function libraries
 //!   39 | db u32 | slot u16 | hash u32 | length u32 | key         a head cell
 //!   3a | the same | collection u8 | member                       a member cell
 //!   3b | number u64 | db u32 | slot u16                          the feed: who has this state u32 | the cell's key
@@ -30,6 +31,7 @@ pub const KINDS: std::ops::RangeInclusive<u8> = Kind::Site as u8..=Kind::Chore a
 
 pub(super) const PROGRESS_KEY: [u8; 2] = [Kind::Site as u8, 1];
 pub(super) const NUMBERING_KEY: [u8; 2] = [Kind::Site as u8, 2];
+pub(super) const LEDGER_KEY: [u8; 2] = [Kind::Site as u8, 9];
 
 pub(super) fn epoch_key(epoch: u64) -> Bytes {
     [&[Kind::Site as u8, 3][..], &epoch.to_be_bytes()].concat().into()

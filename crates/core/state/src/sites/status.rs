@@ -1,7 +1,9 @@
 //! What a leader tells the rest of its node about its site.
 
-use super::progress::{Link, Membership, Progress};
+use super::page::Pull;
+use super::progress::{Link, Membership, Progress, Slots};
 use super::records::parse_lapsed;
+use super::relays::{Ack, Relays};
 use crate::overlay::Overlay;
 use crdt::SiteId;
 use std::sync::Arc;
@@ -10,6 +12,7 @@ use std::sync::Arc;
 #[derive(Clone, Debug)]
 pub struct Status {
     progress: Arc<Progress>,
+    relays: Relays,
     /// The last number of its feed.
     pub last: u64,
     /// Whether the feed reflects all its writes. Large deletions reach it in the background.
@@ -28,9 +31,6 @@ pub struct PeerStatus {
     /// This shard has the other site's writes that are older than this.
     pub lag_ms: u64,
 }
-
-/// A source answers several times within this time, even if it has no changes.
-const SILENCE_MS: u64 = 1_500;
 
 /// Sites that are in touch confirm an expiry within this time, which spares the key a lapse.
 const LAPSE_DELAY_MS: u64 = 1_000;
@@ -67,11 +67,36 @@ impl Status {
         links.all(|link| link.site != site || self.progress.report(link).is_some())
     }
 
+    /// How much of this shard's feed another site has, also through third sites; `None` until it has reported once.
+    #[must_use]
+    pub fn delivered(&self, site: SiteId) -> Option<u64> {
+        self.delivered_in(site, self.membership().slots)
+    }
+
+    fn delivered_in(&self, site: SiteId, slots: Slots) -> Option<u64> {
+        let through = |via: &SiteId| {
+            let acked = self.progress.links_in(slots).filter(|link| link.site == *via).map(|link| {
+                if *via == site {
+                    return link.report.map(|report| report.acked);
+                }
+                Some(self.relays.acked(site, *via, link.slots.overlap(slots)?)).filter(|acked| *acked > 0)
+            });
+            acked.min().flatten()
+        };
+        self.membership().peers.iter().filter_map(through).max()
+    }
+
+    /// What a page tells the sender of this pull about the sites that it does not hear from.
+    #[must_use]
+    pub fn acks_for(&self, pull: &Pull) -> Vec<Ack> {
+        let ack = |site: &SiteId| Some(Ack { site: *site, number: self.delivered_in(*site, pull.slots)? });
+        pull.unreached.iter().filter_map(ack).collect()
+    }
+
     /// The exchange with each other site.
     pub fn peers(&self, now_ms: u64) -> impl Iterator<Item = PeerStatus> {
         let lag_ms = move |link: &Link| {
-            let is_current = now_ms.saturating_sub(link.received_ms) < SILENCE_MS;
-            if is_current { link.received_ms } else { now_ms }.saturating_sub(link.synced_ms)
+            if link.is_silent(now_ms) { now_ms } else { link.received_ms }.saturating_sub(link.synced_ms)
         };
         self.membership().peers.iter().map(move |site| {
             let links = || self.progress.links_in(self.membership().slots).filter(|link| link.site == *site);
@@ -88,6 +113,7 @@ impl Overlay {
         let site = self.numbers.site.as_ref()?;
         Some(Status {
             progress: site.progress.clone(),
+            relays: site.relays.clone(),
             last: site.numbering.last,
             is_settled: site.is_settled(),
             obstacle: site.obstacle,

@@ -8,7 +8,7 @@ use crate::env::Env;
 use crate::members::{Members, Pair, VisitMember};
 use crate::notifications::Event;
 use crate::records::privacy::Tag;
-use crate::records::{Head, Name, Record, Type};
+use crate::records::{Cap, Head, Name, Record, Type};
 use crate::reply::Outcome;
 use crate::subjects::tags;
 use crate::sweep::weight;
@@ -26,6 +26,17 @@ pub(super) fn show(ctx: &mut Ctx<'_>, cells: &KeyCells, changed: Vec<Member>) ->
     let shown = if cells.place.db() >= TAGS { show_tag(ctx, cells) } else { show_key(ctx, cells, changed, env.now_ms) };
     (ctx.env, ctx.journal) = (env, journal);
     shown
+}
+
+/// Notes that a shown key's deadline comes from a retention rule, if this site has the same rule.
+pub(super) fn show_cap(ctx: &mut Ctx<'_>, cells: &KeyCells, cap: Cap) -> Outcome<()> {
+    let has_rule = ctx.staging()?.matcher()?.max_age_ms(&cells.place.key()) == Some(cap.max_age_ms.get());
+    let (name, record) = cells.record(ctx)?;
+    let Some(record) = record.filter(|record| has_rule && record.head.cap != Some(cap)) else { return Ok(()) };
+    let journal = std::mem::replace(&mut ctx.journal, Journal::Merging);
+    let stored = ctx.store(&name, record.head.due_ms(), Head { cap: Some(cap), ..record.head }, &[&record.body]);
+    ctx.journal = journal;
+    stored
 }
 
 fn show_tag(ctx: &mut Ctx<'_>, cells: &KeyCells) -> Outcome<()> {

@@ -67,11 +67,11 @@ fn converge(sites: &mut [Shard; 2]) {
     assert_eq!(contents(a), contents(b));
 }
 
-fn run(shard: &mut Shard, line: &str) -> Reply {
+pub fn run(shard: &mut Shard, line: &str) -> Reply {
     shard.run(&command(&text::words(line)).unwrap())
 }
 
-fn contents(shard: &mut Shard) -> Vec<String> {
+pub fn contents(shard: &mut Shard) -> Vec<String> {
     let (Reply::Array(keys), mut lines) = (run(shard, "KEYS *"), Vec::new()) else { panic!() };
     for key in keys {
         let Reply::Bulk(key) = key else { panic!() };
@@ -90,7 +90,7 @@ fn contents(shard: &mut Shard) -> Vec<String> {
     lines
 }
 
-fn is_refused(reply: &Reply) -> bool {
+pub fn is_refused(reply: &Reply) -> bool {
     matches!(reply, Reply::Error(line) if line.contains("NOMERGE"))
 }
 

@@ -202,7 +202,8 @@ pub(crate) fn progress(shards: &[ShardId], cx: Context<'_>) -> Reply {
             let mut numbers = vec![shard.applied(), end.term, end.index];
             if let Some(status) = &*shard.site_status.lock() {
                 numbers.extend([status.last, status.is_settled.into()]);
-                numbers.extend(status.peers(0).filter_map(|peer| Some([peer.site.into(), peer.acked?])).flatten());
+                let delivered = |site: &u32| Some([(*site).into(), status.delivered(*site)?]);
+                numbers.extend(status.membership().peers.iter().filter_map(delivered).flatten());
             }
             Reply::Array(numbers.into_iter().map(|n| Reply::Integer(n as i64)).collect())
         })

@@ -1,0 +1,280 @@
+//! Three sites, of which some cannot reach each other: expiry, TTLs, libraries, retention and relayed acknowledgements.
+
+use crate::sites::{contents, is_refused, run};
+use crate::support::{Pace, Shard, command};
+use command::{Reply, SlotRange};
+use privacy::Retention;
+use prost::Message;
+use state::Layout;
+use state::records::Kind;
+use state::sites::{Answer, Membership, Status, answer};
+use state::subjects::{Published, verify_index};
+
+const EU: usize = 0;
+const US: usize = 1;
+const AP: usize = 2;
+const ALL: [usize; 3] = [EU, US, AP];
+
+struct Sites([Shard; 3]);
+
+fn id(site: usize) -> u32 {
+    site as u32 + 1
+}
+
+impl Sites {
+    fn new() -> Sites {
+        let mut sites = Sites(ALL.map(|site| {
+            let mut shard = Shard::new(Layout::Colocated, Pace { group: 2, lag: 1 }, site as u64);
+            let peers = ALL.into_iter().filter(|other| *other != site).map(id).collect();
+            let membership =
+                Membership { site: id(site), version: 4, peers, slots: SlotRange::ALL.into(), ..Membership::default() };
+            shard.lead(|b, on, env| b.adopt_sites(on, env, &membership)).unwrap();
+            shard.lead(|b, on, env| b.enable_branches(on, env)).unwrap();
+            shard.lead(|_, on, _| on.overlay.confirm_site_list());
+            shard
+        }));
+        sites.converge();
+        sites
+    }
+
+    fn run(&mut self, site: usize, line: &str) -> Reply {
+        run(&mut self.0[site], line)
+    }
+
+    fn status(&mut self, site: usize) -> Status {
+        self.0[site].lead(|_, on, _| on.overlay.site_status()).unwrap()
+    }
+
+    /// Merges one page. Returns its size if it had news.
+    fn pull(&mut self, to: usize, from: usize) -> Option<usize> {
+        self.0[from].settle();
+        let pull = self.0[to].lead(|b, on, env| b.pulls(on, env, id(from), SlotRange::ALL)).unwrap().pop()?;
+        let source = &self.0[from];
+        let Answer::Page(mut page) = answer(&source.base, &source.directory, source.env.now_ms, &pull, 256).unwrap()
+        else {
+            return None;
+        };
+        page.acks = self.status(from).acks_for(&pull);
+        assert!(self.0[to].lead(|b, on, env| b.merge_page(on, env, &page)).unwrap());
+        pull.learns_from(&page).then(|| page.encoded_len())
+    }
+
+    /// Lets these sites work until they are silent. Returns the bytes of their pages.
+    fn exchange(&mut self, linked: &[usize]) -> usize {
+        let (mut bytes, mut silent_rounds) = (0, 0);
+        for _ in 0..1_000 {
+            silent_rounds += 1;
+            for from in linked.iter().copied() {
+                let shard = &mut self.0[from];
+                let has_swept =
+                    (shard.expire(100).removed > 0) | shard.lead(|b, on, env| b.sweep_cells(on, env, 100)).unwrap();
+                let sent: usize = linked.iter().filter(|to| **to != from).filter_map(|to| self.pull(*to, from)).sum();
+                bytes += sent;
+                silent_rounds *= usize::from(!has_swept && sent == 0);
+            }
+            if silent_rounds == 2 {
+                return bytes;
+            }
+        }
+        panic!("the feeds do not fall silent")
+    }
+
+    fn converge(&mut self) {
+        self.exchange(&ALL);
+        let [eu, us, ap] = self.0.each_mut().map(contents);
+        assert_eq!((&eu, &eu), (&us, &ap));
+    }
+
+    fn wait(&mut self, ms: u64) {
+        self.0.iter_mut().for_each(|shard| shard.env.now_ms += ms);
+    }
+
+    fn load(&mut self, site: usize, library: &str, function: &str, result: u8) {
+        let code =
+            format!("#!lua name={library}\nredis.register_function('{function}', function() return {result} end)");
+        let reply = self.0[site].run(&command(&["FUNCTION", "LOAD", "REPLACE", &code]).unwrap());
+        assert_eq!(reply, Reply::bulk(library.as_bytes()));
+        self.wait(1);
+    }
+
+    fn set_retention(&mut self, site: usize, version: u64, max_age_ms: Option<u64>) {
+        let mut published = Published { version, ..Published::default() };
+        published.rules.retention.extend(max_age_ms.map(|max_age_ms| Retention { pattern: "*".into(), max_age_ms }));
+        let shard = &mut self.0[site];
+        while shard.lead(|b, on, env| b.apply_privacy_rules(on, env, &published, 100)).unwrap() {}
+        shard.settle();
+        verify_index(&shard.base, shard.env.now_ms).unwrap().unwrap();
+    }
+}
+
+#[test]
+fn expired_keys_count_towards_no_limit_while_a_site_is_away() {
+    let mut sites = Sites::new();
+    sites.run(EU, "CONFIG SET maxmemory 200000");
+    for key in 0..1_000 {
+        assert_eq!(sites.run(EU, &format!("SET key:{key} \"v\"*1000 PX 300")), Reply::OK, "key {key}");
+        if key % 50 == 49 {
+            sites.wait(2_000);
+            sites.exchange(&[EU, US]);
+        }
+    }
+    assert_eq!([EU, US].map(|site| sites.run(site, "DBSIZE")), [0, 0].map(Reply::Integer));
+    sites.converge();
+    for site in &mut sites.0 {
+        site.settle();
+        assert_eq!(site.base.0.keys().find(|key| key[0] > Kind::Site as u8), None);
+    }
+}
+
+#[test]
+fn a_command_without_effect_keeps_a_key_that_another_site_has_renewed() {
+    let string = ("SET s \"v\"*5000", ["EXPIRE s 600", "GETEX s EX 600", "PERSIST s", "RENAME s other"]);
+    let hash = ("HSET s a 1 b 2", ["EXPIRE s 600", "HDEL s a", "SREM s a", "PERSIST s"]);
+    for (creation, commands) in [string, hash] {
+        for (command, is_swept) in commands.into_iter().flat_map(|command| [(command, false), (command, true)]) {
+            let mut sites = Sites::new();
+            sites.run(EU, creation);
+            sites.run(EU, "EXPIRE s 9");
+            sites.converge();
+            sites.run(EU, "EXPIRE s 3600");
+            let renewed = contents(&mut sites.0[EU]);
+            sites.wait(11_000);
+            sites.exchange(if is_swept { &[US, AP] } else { &[] });
+            sites.run(US, command);
+            assert_eq!(sites.run(US, "EXISTS s"), Reply::Integer(0));
+            sites.converge();
+            assert_eq!(contents(&mut sites.0[US]), renewed, "{command}");
+        }
+    }
+}
+
+#[test]
+fn a_deletion_of_an_expired_key_outlasts_its_renewal() {
+    for deletion in ["DEL s", "FLUSHDB"] {
+        let mut sites = Sites::new();
+        sites.run(EU, "SET s v EX 9");
+        sites.converge();
+        sites.run(EU, "EXPIRE s 3600");
+        sites.wait(11_000);
+        sites.exchange(&[US, AP]);
+        sites.run(US, deletion);
+        sites.converge();
+        assert_eq!(sites.run(EU, "GET s"), Reply::Null, "{deletion}");
+    }
+}
+
+#[test]
+fn a_new_value_does_not_get_the_ttl_of_its_predecessor() {
+    let mut sites = Sites::new();
+    sites.run(EU, "MSET otp old cfg old");
+    sites.converge();
+    sites.run(EU, "SET otp new EX 30");
+    sites.run(EU, "SET cfg new");
+    sites.wait(1_000);
+    sites.run(US, "EXPIRE otp 3600");
+    sites.run(US, "EXPIRE cfg 2");
+    sites.wait(5_000);
+    sites.exchange(&[US, AP]);
+    sites.converge();
+    assert_eq!([sites.run(US, "TTL otp"), sites.run(US, "TTL cfg")], [24, -1].map(Reply::Integer));
+}
+
+#[test]
+fn a_change_of_ttl_does_not_send_the_value() {
+    let mut sites = Sites::new();
+    sites.run(EU, "SET k \"v\"*100000");
+    sites.converge();
+    for (from, to) in [(EU, US), (US, EU), (AP, US)] {
+        sites.wait(1_000);
+        sites.converge();
+        sites.run(from, "EXPIRE k 600");
+        assert!(sites.pull(to, from).unwrap() < 500);
+        assert!(sites.exchange(&ALL) < 5_000);
+    }
+    sites.converge();
+}
+
+#[test]
+fn a_rename_of_too_many_members_is_refused() {
+    let mut sites = Sites::new();
+    for part in 0..151 {
+        let members = (0..1_000).map(|member| format!(" {}", part * 1_000 + member));
+        sites.run(EU, &format!("SADD big{}", String::from_iter(members)));
+    }
+    assert!(is_refused(&sites.run(EU, "RENAME big other")));
+    assert_eq!([sites.run(EU, "SCARD big"), sites.run(EU, "EXISTS other")], [151_000, 0].map(Reply::Integer));
+}
+
+#[test]
+fn concurrent_changes_of_libraries_merge_by_name() {
+    let mut sites = Sites::new();
+    ["replaced", "deleted"].into_iter().for_each(|name| sites.load(EU, name, name, 1));
+    sites.converge();
+    sites.load(EU, "first", "first", 2);
+    sites.load(EU, "replaced", "replaced", 3);
+    sites.load(EU, "early", "contested", 4);
+    sites.run(US, "FUNCTION DELETE deleted");
+    sites.load(US, "second", "second", 5);
+    sites.load(AP, "replaced", "replaced", 6);
+    sites.load(AP, "late", "contested", 7);
+    sites.converge();
+    for site in ALL {
+        let results =
+            ["first", "second", "replaced", "contested"].map(|name| sites.run(site, &format!("FCALL {name} 0")));
+        assert_eq!(results, [2, 5, 6, 7].map(Reply::Integer));
+        assert!(matches!(sites.run(site, "FUNCTION LIST"), Reply::Array(libraries) if libraries.len() == 4));
+    }
+    sites.run(US, "FUNCTION FLUSH");
+    sites.converge();
+    assert_eq!(sites.run(AP, "FUNCTION LIST"), Reply::Array(Vec::new()));
+}
+
+#[test]
+fn any_site_takes_back_the_ttls_of_a_removed_retention_rule() {
+    let mut sites = Sites::new();
+    ALL.into_iter().for_each(|site| sites.set_retention(site, 1, Some(60_000)));
+    ["SET plain v", "SET own v EX 900", "SET short v EX 5", "SADD set m"]
+        .into_iter()
+        .for_each(|line| _ = sites.run(AP, line));
+    sites.converge();
+    sites.set_retention(EU, 2, None);
+    let ttls = ["plain", "own", "short", "set"].map(|key| sites.run(EU, &format!("TTL {key}")));
+    assert_eq!(ttls, [-1, 900, 5, -1].map(Reply::Integer));
+}
+
+#[test]
+fn a_third_site_acknowledges_the_writes_that_it_has_passed_on() {
+    let mut sites = Sites::new();
+    sites.wait(2_000);
+    let mut written = Vec::new();
+    for round in 0..6 {
+        sites.run(EU, "INCR n");
+        written.push(sites.status(EU).last);
+        for (to, from) in [(AP, EU), (EU, AP), (US, AP), (AP, US)] {
+            // The third site is never idle.
+            sites.run(AP, "INCR other");
+            sites.pull(to, from);
+            let delivered = sites.status(EU).delivered(id(US)).unwrap();
+            let acknowledged = written.iter().filter(|number| **number <= delivered).count();
+            let Reply::Integer(arrived) = sites.run(US, "EVAL \"return tonumber(redis.call('GET', 'n') or 0)\" 0")
+            else {
+                panic!()
+            };
+            assert!(
+                (round.max(3) - 3..=arrived as usize).contains(&acknowledged),
+                "{acknowledged} of {arrived} in round {round}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_new_leader_knows_the_lag_of_an_idle_site() {
+    let mut sites = Sites::new();
+    sites.wait(3_600_000);
+    sites.converge();
+    sites.0[EU].failover();
+    sites.run(EU, "SET k v");
+    let now_ms = sites.0[EU].env.now_ms;
+    assert_eq!(Vec::from_iter(sites.status(EU).peers(now_ms + 2_000).map(|peer| peer.lag_ms)), [2_000, 2_000]);
+}
