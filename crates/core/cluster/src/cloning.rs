@@ -36,7 +36,9 @@ pub fn plan(
     (map.nodes, map.draining, map.rise) = ([(node, record)].into(), BTreeSet::new(), None);
     map.port_offsets.clear();
     let dropped_sites = keep_one_site(&mut map, node, copied)?;
-    map.namespaces.values_mut().for_each(|namespace| namespace.replication_factor = 1);
+    for namespace in map.namespaces.values_mut() {
+        (namespace.replication_factor, namespace.survival) = (1, crate::Survival::Zone);
+    }
     for shard in map.shards.values_mut() {
         (shard.replicas, shard.from, shard.moving, shard.claimed_term) = (vec![node], Vec::new(), false, 0);
         shard.epoch += 1;

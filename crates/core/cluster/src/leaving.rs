@@ -35,6 +35,12 @@ impl Topology<'_> {
             if left < replicas {
                 return Err(Refusal::NeededInRegions { namespace: namespace.name.clone(), left, replicas });
             }
+            // A goal that is out of reach anyway must not keep the nodes of a lost region in the cluster.
+            if let Some(shortage) = self.region_shortage(*id, |other| other != node)
+                && self.check_survival(*id).is_ok()
+            {
+                return Err(Refusal::NeededToSurvive { node, shortage });
+            }
         }
         Ok(())
     }

@@ -24,6 +24,7 @@ mod backup_regions;
 mod clients;
 pub mod cloning;
 mod control;
+mod crowding;
 mod delta;
 pub mod directories;
 mod export;
@@ -48,6 +49,7 @@ mod restore;
 mod role;
 pub mod scaling;
 mod split;
+mod survival;
 #[cfg(test)]
 mod testing;
 mod topology;
@@ -95,5 +97,6 @@ pub use restore::{
     RestoreRecord, RestoreStep, UserImport,
 };
 pub use role::{Role, gateway_number};
+pub use survival::{RegionShortage, Survival};
 pub use topology::Topology;
 pub use version::{ClusterVersion, Feature, Rise};

@@ -45,10 +45,10 @@ pub struct NodeRecord {
     /// etcd's protocol; empty in maps of clusters that were bootstrapped without it.
     #[serde(default)]
     pub etcd: String,
-    /// Failure domain; empty when unknown.
+    /// Failure domain within its region; empty when unknown.
     #[serde(default)]
     pub zone: String,
-    /// Its region, for region constraints; empty when unknown.
+    /// Its region; empty when unknown.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub region: String,
     /// The map version at which its data directory joined; 0 for an initial member. A directory with a lower one was replaced.
@@ -415,7 +415,8 @@ impl ClusterMap {
     /// Which nodes may hold which namespaces.
     #[must_use]
     pub fn topology(&self) -> Topology<'_> {
-        Topology { nodes: &self.nodes, draining: &self.draining, namespaces: &self.namespaces }
+        let ClusterMap { nodes, draining, namespaces, cluster_version, .. } = self;
+        Topology { nodes, draining, namespaces, cluster_version: *cluster_version }
     }
 
     /// The cluster version that a joining node must support.

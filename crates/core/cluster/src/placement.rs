@@ -5,9 +5,10 @@
 //!
 //! 1. *repair*: no replica on a node that has been unreachable for `Rules::repair_after`;
 //! 2. *drain*: no replica on a draining node;
-//! 3. *factor*: as many replicas as the replication factor; the system shard grows to three and five as nodes join;
+//! 3. *factor*: as many replicas as the replication factor; the system shard grows to three and five as nodes join, and to one in each region;
 //! 4. *roles and regions*: no replica on a node whose role or region does not allow it (placement/roles.rs);
-//! 5. *zones*: no two replicas in one zone where another zone has a node;
+//! 5. *spread*: the system shard, and namespaces that are to survive a region, lie evenly in all regions; and no two replicas are
+//!    in one zone where another zone has a node (placement/domains.rs);
 //! 6. *balance*: per namespace, the nodes' counts of replicas and of preferred leaders differ by at most one;
 //! 7. *split*: no shard exceeds the size or request rate in `Rules` (placement/split.rs);
 //! 8. *weight*: no node holds far more bytes, or serves far more requests, than another (placement/weight.rs);
@@ -27,6 +28,7 @@
 //! the new members before it removes any. A shard without a majority has no leader: it is left alone until enough of its nodes
 //! return, and blocks no other shard.
 
+mod domains;
 mod merge;
 mod roles;
 mod seen;
@@ -35,6 +37,7 @@ mod split;
 mod step;
 mod weight;
 
+pub use domains::survival_shortages;
 pub use merge::MERGE_BYTES_MAX;
 pub use seen::{ClusterView, Disk, Seen};
 pub use split::{Load, Measured};
@@ -110,13 +113,14 @@ fn plan_replicas<'a>(map: &'a ClusterMap, seen: Seen<'a>, rules: &'a Rules) -> V
     let mut steps = Vec::new();
     let awaits_node =
         seen.unreachable.iter().any(|(node, unreachable)| *unreachable < rules.repair_after && !map.is_gateway(*node));
-    let look: [Rule<'a>; 7] = [
+    let look: [Rule<'a>; 8] = [
         Planner::repair,
         Planner::drain,
         Planner::factor,
         Planner::roles,
         Planner::constrain_regions,
-        Planner::spread,
+        Planner::spread_regions,
+        Planner::spread_zones,
         Planner::balance,
     ];
     for (rule, look) in look.into_iter().enumerate().take(if awaits_node { URGENT } else { look.len() }) {
@@ -297,22 +301,14 @@ impl<'a> Planner<'a> {
         self.replace(id, shard, leaving, |to| format!("node {leaving} is being drained; node {to} takes its replica"))
     }
 
-    /// How many replicas a shard should have. Every repair needs the system shard, so it gets more where they tolerate more
-    /// failures. Five replicas need five zones, or one zone could be a majority.
+    /// How many replicas a shard should have.
     fn wanted(&self, shard: &ShardRecord) -> usize {
         let map = self.map;
         let factor = map.namespaces.get(&shard.namespace).map_or(1, |n| usize::from(n.replication_factor));
         if !map.has_layout(shard, Layout::System) || !map.cluster_version.allows(Feature::SystemGrows) {
             return factor;
         }
-        let staying = || map.topology().holders(shard.namespace);
-        let zones: BTreeSet<_> =
-            staying().filter(|node| !self.is_dead(*node)).map(|node| map.topology().zone(node)).collect();
-        factor.max(match (zones.len(), staying().count()) {
-            (5.., _) => 5,
-            (_, 3..) => 3,
-            _ => 1,
-        })
+        factor.max(self.system_replicas(shard.namespace))
     }
 
     fn constrain_regions(&mut self, id: u32, shard: &ShardRecord) -> Option<Step> {
@@ -332,15 +328,18 @@ impl<'a> Planner<'a> {
             return Some(self.step(id, shard, replicas, reason));
         }
         if shard.replicas.len() > wanted {
-            // Drop the least useful replica: dead, then due to leave, then in a crowded zone. The preferred leader goes last.
+            // Drop the least useful replica: dead, then due to leave, then in a crowded region or zone. The preferred leader goes last.
             let first = *shard.replicas.first()?;
-            let is_crowded = |n: u64| self.conflicts(n, &shard.replicas) > 1;
+            let crowded = |n: u64| {
+                let crowding = self.crowding_in(shard, n);
+                (crowding.region, crowding.zone > 0, crowding.zone_name > 0)
+            };
             let is_to_go = |n: u64| self.map.draining.contains(&n) || !self.map.topology().may_hold(n, shard.namespace);
             let is_substitute = |n: u64| self.map.topology().is_substitute(n, shard.namespace);
-            let useless = |n: u64| (self.is_dead(n), is_to_go(n), is_crowded(n), is_substitute(n), n != first);
+            let useless = |n: u64| (self.is_dead(n), is_to_go(n), crowded(n), is_substitute(n), n != first);
             let from =
                 shard.replicas.iter().copied().max_by_key(|n| (useless(*n), self.held(shard.namespace, *n), *n))?;
-            let replicas = shard.replicas.iter().copied().filter(|n| *n != from).collect();
+            let replicas = others(shard, from);
             return Some(self.step(
                 id,
                 shard,
@@ -349,16 +348,6 @@ impl<'a> Planner<'a> {
             ));
         }
         None
-    }
-
-    /// Moves one of two replicas in a zone to a zone without any.
-    fn spread(&mut self, id: u32, shard: &ShardRecord) -> Option<Step> {
-        let crowded = shard.replicas.iter().copied().rev().find(|n| self.conflicts(*n, &shard.replicas) > 1)?;
-        let others: Vec<u64> = shard.replicas.iter().copied().filter(|n| *n != crowded).collect();
-        let to = self.best(shard.namespace, &others).filter(|to| self.conflicts(*to, &others) == 0)?;
-        let zone = &self.map.nodes[&crowded].zone;
-        let reason = format!("two replicas are in zone {zone:?}; that of node {crowded} moves to node {to}");
-        Some(self.step(id, shard, swapped(shard, crowded, to), reason))
     }
 
     fn balance(&mut self, id: u32, shard: &ShardRecord) -> Option<Step> {
@@ -383,12 +372,10 @@ impl<'a> Planner<'a> {
             && self.seen.loads.get(&id).is_none_or(|load| load.size.amount < LARGE_SHARD_BYTES)
     }
 
-    /// A node that holds less than `from`, and can take its replica without crowding a zone.
+    /// A node that holds less than `from`, and can take its replica without crowding a region or zone.
     fn lighter(&self, shard: &ShardRecord, from: u64) -> Option<u64> {
-        let others: Vec<u64> = shard.replicas.iter().copied().filter(|n| *n != from).collect();
-        let to = self.best(shard.namespace, &others)?;
-        let is_lighter = self.held(shard.namespace, from) >= self.held(shard.namespace, to) + 2;
-        (is_lighter && self.conflicts(to, &others) <= self.conflicts(from, &others)).then_some(to)
+        let held = self.held(shard.namespace, from);
+        self.best_move(shard, from, |to, _| held >= self.held(shard.namespace, to) + 2)
     }
 
     /// Evens out the preferred leaders of each namespace.
@@ -416,7 +403,7 @@ impl<'a> Planner<'a> {
     }
 
     fn replace(&mut self, id: u32, shard: &ShardRecord, from: u64, reason: impl FnOnce(u64) -> String) -> Option<Step> {
-        let others: Vec<u64> = shard.replicas.iter().copied().filter(|n| *n != from).collect();
+        let others = others(shard, from);
         let to = self.best_or_last_resort(id, shard.namespace, &others)?;
         if !self.has_dead_replica(shard) && self.is_worth_waiting(shard.namespace, &others, to) {
             return None;
@@ -424,19 +411,19 @@ impl<'a> Planner<'a> {
         Some(self.step(id, shard, swapped(shard, from, to), reason(to)))
     }
 
-    /// Whether a node that is away, and may soon be back, is in a better zone than `to`.
+    /// Whether a node that is away, and may soon be back, is in a less crowded region or zone than `to`.
     fn is_worth_waiting(&self, namespace: NamespaceId, others: &[u64], to: u64) -> bool {
         let may_return = |n: &u64| self.seen.is_away(*n) && !self.is_dead(*n) && !self.map.draining.contains(n);
         let mut awaited = self.map.nodes.keys().copied().filter(may_return);
         awaited.any(|n| {
             !others.contains(&n)
                 && self.map.topology().may_hold(n, namespace)
-                && self.conflicts(n, others) < self.conflicts(to, others)
+                && self.crowding(namespace, n, others) < self.crowding(namespace, to, others)
         })
     }
 
-    /// The best node for one more replica: by an unused zone, then a suitable role, then fewest replicas of the namespace, then
-    /// of all.
+    /// The best node for one more replica: by the least crowding, then a suitable role, then fewest replicas of the namespace,
+    /// then of all.
     fn best(&self, namespace: NamespaceId, others: &[u64]) -> Option<u64> {
         self.best_of(self.usable.iter().copied(), namespace, others)
     }
@@ -445,18 +432,13 @@ impl<'a> Planner<'a> {
         let all = |node: u64| self.load.range((node, 0)..=(node, NamespaceId::MAX)).map(|(_, n)| n).sum::<usize>();
         let free = nodes.filter(|n| !others.contains(n) && self.map.topology().may_hold(*n, namespace));
         let is_substitute = |node: u64| self.map.topology().is_substitute(node, namespace);
-        free.min_by_key(|n| (self.conflicts(*n, others), is_substitute(*n), self.held(namespace, *n), all(*n), *n))
+        free.min_by_key(|n| {
+            (self.crowding(namespace, *n, others), is_substitute(*n), self.held(namespace, *n), all(*n), *n)
+        })
     }
 
     fn held(&self, namespace: NamespaceId, node: u64) -> usize {
         self.load.get(&(node, self.map.pool(namespace))).copied().unwrap_or(0)
-    }
-
-    /// How many of `nodes` are in the zone of `node`; nodes without a zone share none.
-    fn conflicts(&self, node: u64, nodes: &[u64]) -> usize {
-        let zone = |id: &u64| self.map.nodes.get(id).map(|n| n.zone.as_str()).filter(|zone| !zone.is_empty());
-        let own = zone(&node);
-        nodes.iter().filter(|id| own.is_some() && zone(id) == own).count()
     }
 
     fn step(&mut self, id: u32, shard: &ShardRecord, replicas: Vec<u64>, reason: String) -> Step {
@@ -468,6 +450,10 @@ impl<'a> Planner<'a> {
         }
         place(id, shard, replicas, reason)
     }
+}
+
+fn others(shard: &ShardRecord, node: u64) -> Vec<u64> {
+    shard.replicas.iter().copied().filter(|other| *other != node).collect()
 }
 
 fn swapped(shard: &ShardRecord, from: u64, to: u64) -> Vec<u64> {

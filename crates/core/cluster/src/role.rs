@@ -3,7 +3,7 @@
 //! | role | data shards | system shard |
 //! |---|---|---|
 //! | all | yes | yes |
-//! | storage | yes | only while the cluster has too few nodes of the roles all and control |
+//! | storage | yes | only while the cluster has too few nodes of the roles all and control, or its region has none |
 //! | control | no | yes |
 //! | gateway | no | no |
 //!

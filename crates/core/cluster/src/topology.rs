@@ -4,6 +4,7 @@ use crate::admin_command::Refusal;
 use crate::map::Nodes;
 use crate::namespace::{Layout, NamespaceId, Namespaces, site_of};
 use crate::role::Role;
+use crate::version::ClusterVersion;
 use std::collections::BTreeSet;
 
 /// The system shard grows to three replicas whatever its replication factor is.
@@ -15,6 +16,7 @@ pub struct Topology<'a> {
     pub(crate) nodes: &'a Nodes,
     pub(crate) draining: &'a BTreeSet<u64>,
     pub(crate) namespaces: &'a Namespaces,
+    pub(crate) cluster_version: ClusterVersion,
 }
 
 impl<'a> Topology<'a> {
@@ -32,10 +34,15 @@ impl<'a> Topology<'a> {
         self.namespaces.values().map(|n| usize::from(n.replication_factor)).max().unwrap_or(1)
     }
 
-    /// A node's failure domain: its zone, or without one the node alone.
-    pub(crate) fn zone(self, node: u64) -> (&'a str, Option<u64>) {
+    /// A node's region. All nodes without one share the empty name.
+    pub(crate) fn region(self, node: u64) -> &'a str {
+        self.nodes.get(&node).map_or("", |record| record.region.as_str())
+    }
+
+    /// A node's failure domain: its region and zone, or without a zone the node alone.
+    pub(crate) fn zone(self, node: u64) -> (&'a str, &'a str, Option<u64>) {
         let zone = self.nodes.get(&node).map_or("", |record| record.zone.as_str());
-        (zone, zone.is_empty().then_some(node))
+        (self.region(node), zone, zone.is_empty().then_some(node))
     }
 
     /// Nodes that are not gateways and are not being drained.
@@ -71,7 +78,9 @@ impl<'a> Topology<'a> {
     /// Whether a node's role allows it a replica of a namespace, given the other nodes of the cluster.
     pub(crate) fn role_allows(self, node: u64, namespace: NamespaceId) -> bool {
         self.role_suits(node, namespace)
-            && (!self.is_substitute(node, namespace) || self.lacks_control_nodes(namespace))
+            && (!self.is_substitute(node, namespace)
+                || self.lacks_control_nodes(namespace)
+                || self.region_lacks_control_node(node, namespace))
     }
 
     /// Whether a node's role would allow it a replica of a namespace if no other node could take it.
@@ -97,7 +106,7 @@ impl<'a> Topology<'a> {
         }
     }
 
-    fn is_system(self, namespace: NamespaceId) -> bool {
+    pub(crate) fn is_system(self, namespace: NamespaceId) -> bool {
         self.namespaces.get(&namespace).is_some_and(|record| record.layout == Layout::System)
     }
 
@@ -105,5 +114,11 @@ impl<'a> Topology<'a> {
         let factor = self.namespaces.get(&system).map_or(1, |record| usize::from(record.replication_factor));
         let capable = self.candidates(system).filter(|node| self.role(*node) != Role::Storage);
         capable.count() < factor.max(SYSTEM_REPLICAS_MIN)
+    }
+
+    /// Whether only a storage node can give the region of `node` its replica of the system shard.
+    fn region_lacks_control_node(self, node: u64, system: NamespaceId) -> bool {
+        let mut neighbours = self.candidates(system).filter(|other| self.region(*other) == self.region(node));
+        self.spans_regions(system) && neighbours.all(|other| self.role(other) == Role::Storage)
     }
 }

@@ -120,7 +120,7 @@ const ENABLED: &[(Feature, &str)] = &[
     ),
     (
         Feature::Version26,
-        "followers serve linearizable reads, transactions order their messages, and archives and sites tell copies from the original",
+        "followers serve linearizable reads, namespaces can survive a region, transactions order their messages, and archives and sites tell copies from the original",
     ),
 ];
 
@@ -167,6 +167,11 @@ impl ClusterVersion {
             AdminCommand::ClaimMove { .. } => Feature::MoveClaims,
             AdminCommand::Resize { .. } => Feature::Resizes,
             AdminCommand::Sites { .. } => Feature::Sites,
+            AdminCommand::CreateNamespace { settings, .. } | AdminCommand::SetNamespace { settings, .. }
+                if settings.survival.is_some() =>
+            {
+                Feature::RegionalPlacement
+            }
             AdminCommand::CreateNamespace { layout: crate::Layout::Colocated, shards: Some(2..), .. } => {
                 Feature::Transactions
             }

@@ -238,6 +238,7 @@ impl ClusterMap {
             if nodes < usize::from(replicas) {
                 return Err(Refusal::TooFewInRegions { nodes, replicas });
             }
+            self.topology().check_survival(*id)?;
         }
         Ok(())
     }
@@ -251,15 +252,14 @@ impl ClusterMap {
         if left < usize::from(replicas) {
             return Err(self.topology().too_few_nodes(left, usize::from(replicas)));
         }
-        let mut wanted = self
-            .namespaces
-            .values_mut()
-            .filter(|n| namespace.map_or(n.sites.is_none(), |name| is_meant(n, name)))
-            .peekable();
+        let is_wanted = |n: &NamespaceRecord| namespace.map_or(n.sites.is_none(), |name| is_meant(n, name));
+        let mut wanted = self.namespaces.values_mut().filter(|n| is_wanted(n)).peekable();
         if let (Some(name), None) = (namespace, wanted.peek()) {
             return Err(Refusal::NoNamespace(name.to_owned()));
         }
         wanted.for_each(|n| n.replication_factor = replicas);
+        let mut changed = self.namespaces.iter().filter(|(_, n)| is_wanted(n));
+        changed.try_for_each(|(id, _)| self.topology().check_survival(*id))?;
         self.topology().check_site_places(named)
     }
 }

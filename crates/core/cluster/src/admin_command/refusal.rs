@@ -7,6 +7,7 @@ use crate::keyspace::{KEYSPACES_MAX, NAME_BYTES_MAX};
 use crate::map::SHARDS_MAX;
 use crate::namespace::{CLUSTER_SHARDS_MAX, Layout, NAMESPACES_MAX};
 use crate::role::Role;
+use crate::survival::RegionShortage;
 use crate::version::{ClusterVersion, Feature};
 
 /// Why an admin command was refused. Nothing was changed.
@@ -262,6 +263,26 @@ pub enum Refusal {
         /// Its replication factor.
         replicas: usize,
     },
+    /// Some region would hold too many replicas of a namespace that is to survive its loss.
+    #[error("{0}")]
+    TooFewRegions(RegionShortage),
+    /// A namespace that is to survive a region needs the node for that.
+    #[error(
+        "without node {node}, {shortage}; add a node first, or run `polder namespace set {} --survive zone`",
+        .shortage.namespace
+    )]
+    NeededToSurvive {
+        /// The node.
+        node: u64,
+        /// What would be missing.
+        shortage: RegionShortage,
+    },
+    /// The replicas of a site stay in its region or zone.
+    #[error(
+        "a namespace cannot have both sites and `--survive region`: a site's replicas stay together, and sites in two regions \
+         already outlast the loss of one"
+    )]
+    SurvivalWithSites,
     /// The shard's namespace is kept in other regions.
     #[error("node {0} is outside of the regions of the shard's namespace")]
     OutsideRegions(u64),

@@ -16,6 +16,7 @@ use crate::admission::is_zero;
 use crate::keyspace::is_name;
 use crate::map::{ClusterMap, SHARDS_DEFAULT, ShardRecord, Shards, even_slots};
 use crate::quota::Resource;
+use crate::survival::Survival;
 use crate::version::Feature;
 use command::Consistency;
 pub(crate) use deletions::Past;
@@ -93,6 +94,9 @@ pub struct NamespaceRecord {
     /// Only nodes of these regions are given replicas. Empty means any node.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub regions: BTreeSet<String>,
+    /// What it keeps serving without. Needs `Feature::RegionalPlacement`.
+    #[serde(default, skip_serializing_if = "Survival::is_zone")]
+    pub survival: Survival,
     /// The level of reads for which neither user, connection nor request chooses one. `None` means linearizable.
     #[serde(default, skip_serializing_if = "Option::is_none", with = "level_text")]
     pub consistency: Option<Consistency>,
@@ -126,6 +130,7 @@ impl NamespaceRecord {
             layout,
             replication_factor,
             regions: BTreeSet::new(),
+            survival: Survival::Zone,
             consistency: None,
             port: None,
             initial_shards: 0,
@@ -158,6 +163,9 @@ pub struct NamespaceSettings {
     pub replicas: Option<u8>,
     /// The regions that may hold replicas. Empty means any.
     pub regions: Option<BTreeSet<String>>,
+    /// The survival goal.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub survival: Option<Survival>,
     /// The default level of reads.
     #[serde(with = "level_text")]
     pub consistency: Option<Consistency>,
@@ -288,6 +296,7 @@ impl ClusterMap {
         let record = self.namespaces.get_mut(&id).expect("the caller has found or inserted the namespace");
         record.replication_factor = settings.replicas.unwrap_or(record.replication_factor);
         record.regions = settings.regions.clone().unwrap_or_else(|| record.regions.clone());
+        record.survival = settings.survival.unwrap_or(record.survival);
         record.consistency =
             settings.consistency.or(record.consistency).filter(|level| *level != Consistency::Linearizable);
         record.port = settings.port.or(record.port).filter(|port| *port != 0);
@@ -296,6 +305,10 @@ impl ClusterMap {
             return Err(Refusal::Replicas(replicas));
         }
         settings.sites.iter().try_for_each(|names| self.found_sites(id, names))?;
+        let NamespaceSettings { survival, regions, sites, .. } = settings;
+        if survival.is_some() || regions.is_some() || sites.is_some() || settings.replicas.is_some() {
+            self.topology().check_survival(id)?;
+        }
         self.configure_sites(id, settings)?;
         let nodes = self.topology().holders(id).count();
         if nodes < usize::from(replicas) && (settings.replicas.is_some() || settings.regions.is_some()) {
@@ -350,8 +363,8 @@ impl ClusterMap {
         for (id, keyspace) in named.collect::<Vec<_>>() {
             let name = if self.namespace(&keyspace).is_some() { format!("{keyspace}.etcd") } else { keyspace };
             let record = NamespaceRecord::new(&name, Layout::Coordination, policy.replication_factor);
-            self.namespaces
-                .insert(id, NamespaceRecord { regions: policy.regions.clone(), initial_shards: 1, ..record });
+            let (regions, survival) = (policy.regions.clone(), policy.survival);
+            self.namespaces.insert(id, NamespaceRecord { regions, survival, initial_shards: 1, ..record });
             self.shards.entry(id).and_modify(|shard| shard.namespace = id);
         }
     }

@@ -30,10 +30,8 @@ impl Planner<'_> {
         let mut substitutes =
             shard.replicas.iter().copied().filter(|node| map.topology().is_substitute(*node, shard.namespace));
         let (from, to) = substitutes.find_map(|from| {
-            let others: Vec<u64> = shard.replicas.iter().copied().filter(|node| *node != from).collect();
-            let to =
-                self.best(shard.namespace, &others).filter(|to| !map.topology().is_substitute(*to, shard.namespace))?;
-            (self.conflicts(to, &others) <= self.conflicts(from, &others)).then_some((from, to))
+            let to = self.best_move(shard, from, |to, _| !map.topology().is_substitute(to, shard.namespace))?;
+            Some((from, to))
         })?;
         Some(self.step(id, shard, swapped(shard, from, to), reason(from, to)))
     }

@@ -3,11 +3,11 @@ use crate::testing::{after, map, node};
 use crate::version::{ClusterVersion, Feature};
 use crate::{SLOT_COUNT, SlotRange};
 
-const LONG: Duration = Duration::from_secs(60);
+pub(super) const LONG: Duration = Duration::from_secs(60);
 
 /// Carries plans out until there is nothing to do; a shard arrives at once if it has a leader, else never. Returns the number of
 /// replicas that moved.
-fn settle<'a>(map: &mut ClusterMap, seen: impl Into<Seen<'a>>) -> usize {
+pub(super) fn settle<'a>(map: &mut ClusterMap, seen: impl Into<Seen<'a>>) -> usize {
     let (rules, seen) = (Rules::default(), seen.into());
     let silent = seen.unreachable;
     let can_lead = |nodes: &[u64]| nodes.iter().filter(|n| !silent.contains_key(n)).count() * 2 > nodes.len();

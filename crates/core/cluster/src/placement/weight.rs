@@ -101,10 +101,7 @@ impl Planner<'_> {
         }
         match (weight, shard.replicas.contains(&to)) {
             (Weight::Requests, true) => Some(led_by(shard, to)),
-            (Weight::Bytes, false) => {
-                let others: Vec<u64> = shard.replicas.iter().copied().filter(|node| *node != from).collect();
-                (self.conflicts(to, &others) <= self.conflicts(from, &others)).then(|| swapped(shard, from, to))
-            }
+            (Weight::Bytes, false) => self.keeps_spread(shard, from, to).then(|| swapped(shard, from, to)),
             _ => None,
         }
     }

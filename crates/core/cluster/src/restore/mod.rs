@@ -288,6 +288,8 @@ impl ClusterMap {
         self.namespaces.entry(id).and_modify(|record| record.apply_placement(&settings));
         wanted.fit_sites(id, self.topology(), self.cluster_version, &mut settings, notes)?;
         self.namespaces.entry(id).and_modify(|record| record.begin_sites(id, &settings));
+        settings.survival = wanted.fit_survival(id, self.topology(), notes);
+        self.namespaces.entry(id).and_modify(|record| record.apply_placement(&settings));
         let replicas = usize::from(self.namespaces[&id].replication_factor).min(self.topology().holders(id).count());
         if replicas == 0 {
             return Err(self.topology().too_few_nodes(0, 1));

@@ -6,7 +6,7 @@ use super::{NamespacePlan, Policies};
 use crate::admin_command::{REPLICAS_MAX, Refusal};
 use crate::namespace::{Layout, NamespaceId, NamespaceRecord, NamespaceSettings, Sites, sites_of};
 use crate::topology::Topology;
-use crate::{ClusterVersion, Feature, PrivacyPolicy};
+use crate::{ClusterVersion, Feature, PrivacyPolicy, Survival};
 use privacy::Rules;
 use stdx::WallMs;
 
@@ -51,6 +51,20 @@ impl NamespacePlan {
         }
     }
 
+    /// The survival goal that the restore gives namespace `id`, whose record has its other restored settings.
+    pub(super) fn fit_survival(
+        &self,
+        id: NamespaceId,
+        topology: Topology<'_>,
+        notes: &mut Vec<String>,
+    ) -> Option<Survival> {
+        let record = &topology.namespaces[&id];
+        let is_own = !record.hidden && !record.is_built_in();
+        let goal = self.settings.survival.filter(|goal| *goal == Survival::Region && !is_own)?;
+        let note = |why: &Refusal| notes.push(format!("namespace {}: its survival goal is left out: {why}", self.name));
+        topology.check_region_goal(id).inspect_err(note).ok().map(|()| goal)
+    }
+
     /// Chooses the sites of a restored namespace: those that it has, or for a new one those of the backup that this cluster can hold.
     pub(super) fn fit_sites(
         &self,
@@ -89,6 +103,7 @@ impl NamespaceRecord {
 
     pub(super) fn apply_placement(&mut self, settings: &NamespaceSettings) {
         self.replication_factor = settings.replicas.unwrap_or(self.replication_factor);
+        self.survival = settings.survival.unwrap_or(self.survival);
         if let Some(regions) = &settings.regions {
             self.regions.clone_from(regions);
         }

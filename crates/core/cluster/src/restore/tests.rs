@@ -1,6 +1,6 @@
 use super::*;
-use crate::testing::{after, map};
-use crate::{AdminCommand, ClusterVersion, Control, Feature};
+use crate::testing::{after, in_regions, map};
+use crate::{AdminCommand, ClusterVersion, Control, Feature, Survival};
 
 fn namespace(name: &str, layout: Layout, first_slots: &[u16]) -> NamespacePlan {
     NamespacePlan {
@@ -114,6 +114,25 @@ fn settings_are_fitted_to_a_smaller_cluster() {
     let published = after(&hidden, publish(&hidden, id));
     let (_, shop) = published.namespace("shop").unwrap();
     assert_eq!((shop.replication_factor, shop.regions.len(), shop.port), (2, 0, None));
+}
+
+#[test]
+fn a_survival_goal_is_restored_where_the_cluster_can_follow_it() {
+    let mut wanted = namespace("shop", Layout::Colocated, &[0]);
+    wanted.settings.survival = Some(Survival::Region);
+    let three = in_regions("eu/a eu/b eu/c us/a ap/a");
+    let earlier = ClusterMap { cluster_version: ClusterVersion(25), ..three.clone() };
+    for (map, goal) in
+        [(three, Survival::Region), (earlier, Survival::Zone), (in_regions("eu/a eu/b us/a"), Survival::Zone)]
+    {
+        let (hidden, id) = begun(&map, vec![wanted.clone()]);
+        assert_eq!(hidden.restores[&id].notes.len(), usize::from(goal.is_zone()));
+        let published = after(&hidden, publish(&hidden, id));
+        let (shop, record) = published.namespace("shop").unwrap();
+        assert_eq!(record.survival, goal);
+        let (_, shard) = published.shards_of(shop).next().unwrap();
+        assert!(goal.is_zone() || (shard.replicas.contains(&4) && shard.replicas.contains(&5)), "{shard:?}");
+    }
 }
 
 #[test]

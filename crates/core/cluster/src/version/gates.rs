@@ -104,6 +104,8 @@ impl Feature {
 
     /// Archives and sites record the lineage of their writer, which tells a copy or a snapshot from the original.
     pub const Lineage: Feature = Feature::Version26;
+    /// The system shard spans regions, and namespaces have survival goals. An earlier release would undo that placement.
+    pub const RegionalPlacement: Feature = Feature::Version26;
     /// Join tokens that replace a member.
     pub const ReplacementTokens: Feature = Feature::Version26;
     /// Followers serve linearizable reads, because no leader's reads lag behind the commits that it has announced.

@@ -96,7 +96,7 @@ fn pods_for(
     let (last, span) = last.map_or((0, 0), |(id, ordinal)| (*id, *ordinal as usize + 1));
     let zones = |without: u64| {
         let staying = fleet.nodes.keys().filter(|id| **id != without).filter_map(|id| map.nodes.get(id));
-        staying.map(|node| &node.zone).collect::<BTreeSet<_>>().len()
+        staying.map(|node| (&node.region, &node.zone)).collect::<BTreeSet<_>>().len()
     };
     fleet.spare = fleet.spare.and(Some(last)).filter(|_| zones(last) >= zones(0).min(fleet.replicas));
     let decision = decide(policy, history, &fleet, now);

@@ -123,7 +123,7 @@ fn node_facts(
 fn nodes_min(map: &ClusterMap) -> usize {
     let nodes = || map.data_nodes().filter_map(|id| map.nodes.get(&id));
     let regions: BTreeSet<&str> = nodes().map(|node| node.region.as_str()).collect();
-    let zones: BTreeSet<&str> = nodes().map(|node| node.zone.as_str()).collect();
+    let zones: BTreeSet<_> = nodes().map(|node| (&node.region, &node.zone)).collect();
     let factor = map.namespaces.values().map(|namespace| usize::from(namespace.replication_factor)).max().unwrap_or(1);
     let of_sites =
         |it: &NamespaceRecord| Some(it.sites.as_ref()?.attached().count() * usize::from(it.replication_factor));
