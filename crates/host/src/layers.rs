@@ -133,6 +133,7 @@ fn request(name: &str) -> CreateNamespace {
         shards: None,
         replicas: None,
         regions: Vec::new(),
+        survive: None,
         consistency: None,
         port: None,
         sites: Vec::new(),

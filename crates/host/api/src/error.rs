@@ -222,6 +222,8 @@ impl From<&Refusal> for Error {
             NamespaceExists(_) | KeyspaceExists(_) => ErrorCode::NamespaceExists,
             BuiltIn(_) | DefaultKeyspace => ErrorCode::BuiltInNamespace,
             PortTaken { .. } => ErrorCode::PortInUse,
+            TooFewRegions(_) | NeededToSurvive { .. } => ErrorCode::TooFewNodes,
+            SurvivalWithSites => ErrorCode::InvalidArgument,
             TooFewNodes { .. } | TooFewWithRole { .. } | TooFewInRegions { .. } | NeededInRegions { .. } => {
                 ErrorCode::TooFewNodes
             }

@@ -91,11 +91,11 @@ pub use join::{CaBundle, CertificateRequest, NodeCertificate};
 pub use metering::{CostBasis, CostReport, CostSettings, Money, Month, Resource, Usage as MeteredUsage};
 pub use namespace::{
     CreateNamespace, Endpoint, Layout, NAMESPACE_TIMEOUT, Namespace, NamespaceList, NamespaceResize, NamespaceShard,
-    UpdateNamespace,
+    Survival, UpdateNamespace,
 };
 pub use openapi::openapi;
 pub use operation::{Operation, PREFIX};
-pub use plan::{PastStep, Plan, PlannedStep, Preview, PreviewMove, PreviewNode, StuckShards};
+pub use plan::{PastStep, Plan, PlannedStep, Preview, PreviewMove, PreviewNode, RegionRoundTrip, StuckShards};
 pub use privacy::{
     AddLegalHold, AddPrivacyRule, BackupPrivacy, ExportSubject, LegalHold, NamespacePrivacy, PrivacyPolicy,
     PrivacyReport, PrivacyRule, RetentionRule, SetRetention, SubjectItem, SubjectListing, SubjectPage, TagKey,

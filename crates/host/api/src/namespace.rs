@@ -69,6 +69,34 @@ impl<'de> Deserialize<'de> for Layout {
     }
 }
 
+/// The largest failure through which a namespace keeps serving.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum Survival {
+    /// The loss of a zone, if there are three.
+    Zone,
+    /// The loss of a region. It needs three regions, and every write waits for a second one.
+    Region,
+}
+
+impl From<cluster::Survival> for Survival {
+    fn from(goal: cluster::Survival) -> Survival {
+        match goal {
+            cluster::Survival::Zone => Survival::Zone,
+            cluster::Survival::Region => Survival::Region,
+        }
+    }
+}
+
+impl From<Survival> for cluster::Survival {
+    fn from(goal: Survival) -> cluster::Survival {
+        match goal {
+            Survival::Zone => cluster::Survival::Zone,
+            Survival::Region => cluster::Survival::Region,
+        }
+    }
+}
+
 /// A namespace to create.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -89,6 +117,9 @@ pub struct CreateNamespace {
     /// The regions that may hold replicas. Empty means any.
     #[serde(default)]
     pub regions: Vec<String>,
+    /// Its survival goal. The default is `zone`; `region` excludes sites.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub survive: Option<Survival>,
     /// The default level of reads: `linearizable`, `session`, `bounded:MS` or `eventual`. With sites: `available`, `session` or `eventual`.
     #[serde(default)]
     pub consistency: Option<String>,
@@ -118,6 +149,9 @@ pub struct UpdateNamespace {
     /// The regions that may hold replicas. Empty or null means any.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "null_clears")]
     pub regions: Option<Vec<String>>,
+    /// Its survival goal; `region` excludes sites. Replicas move in the background.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub survive: Option<Survival>,
     /// The default level of reads: `linearizable`, `session`, `bounded:MS` or `eventual`. With sites: `available`, `session` or `eventual`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub consistency: Option<String>,
@@ -153,6 +187,9 @@ pub struct Namespace {
     pub replicas: u8,
     /// The regions that may hold replicas. Empty means any.
     pub regions: Vec<String>,
+    /// Its survival goal, unless it has sites.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub survive: Option<Survival>,
     /// The default level of reads.
     pub consistency: String,
     /// Its own port, on the first node of each host.

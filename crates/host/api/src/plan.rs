@@ -38,6 +38,19 @@ pub struct Plan {
     pub later: Vec<PlannedStep>,
     /// The latest steps taken, oldest first.
     pub decided: Vec<PastStep>,
+    /// The measured round trips between regions: what a write pays if its shard's majority spans them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub round_trips: Vec<RegionRoundTrip>,
+}
+
+/// The round trip between two regions.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct RegionRoundTrip {
+    /// The regions. Nodes without one have the empty name.
+    pub regions: [String; 2],
+    /// The median over their nodes, in microseconds.
+    pub round_trip_us: u64,
 }
 
 /// Shards that have lost their majority for the same reason.

@@ -40,10 +40,12 @@ pub fn get(node: &Node, name: &str) -> Result<Namespace, Error> {
 
 /// Creates a namespace.
 pub async fn create(node: &Node, request: CreateNamespace) -> Result<Namespace, Error> {
-    let CreateNamespace { name, layout, shards, replicas, regions, consistency, port, sites, conditions } = request;
+    let CreateNamespace { name, layout, shards, replicas, regions, survive, consistency, port, sites, conditions } =
+        request;
     let consistency = level(consistency, !sites.is_empty())?;
     let (regions, sites) = (Some(regions), Some(sites).filter(|sites| !sites.is_empty()));
-    let settings = settings(UpdateNamespace { shards: None, replicas, regions, consistency, port, sites, conditions })?;
+    let settings =
+        settings(UpdateNamespace { shards: None, replicas, regions, survive, consistency, port, sites, conditions })?;
     let has_port = settings.port.is_some();
     let command = AdminCommand::CreateNamespace { name: name.clone(), layout: layout.into(), shards, settings };
     let before = commit(node, &name, &command, has_port).await?;
@@ -123,7 +125,8 @@ fn level(text: Option<String>, has_sites: bool) -> Result<Option<String>, Error>
 
 /// Checks the settings of a request, and converts them for the cluster map.
 pub fn settings(request: UpdateNamespace) -> Result<NamespaceSettings, Error> {
-    let UpdateNamespace { shards: None, replicas, regions, consistency, port, sites, conditions } = request else {
+    let UpdateNamespace { shards: None, replicas, regions, survive, consistency, port, sites, conditions } = request
+    else {
         return Err(Error::new(ErrorCode::InvalidArgument, "`shards` applies only to a namespace that exists"));
     };
     let consistency = consistency.map(|text| text.parse::<Consistency>()).transpose();
@@ -134,6 +137,7 @@ pub fn settings(request: UpdateNamespace) -> Result<NamespaceSettings, Error> {
     Ok(NamespaceSettings {
         replicas,
         regions: regions.map(|regions| regions.into_iter().collect()),
+        survival: survive.map(Into::into),
         consistency,
         port,
         sites,
@@ -290,6 +294,7 @@ fn describe(node: &Node, map: &ClusterMap, id: NamespaceId, record: &NamespaceRe
         ready: is_ready(map, id),
         replicas: record.replication_factor,
         regions: record.regions.iter().cloned().collect(),
+        survive: record.sites.is_none().then(|| record.survival.into()),
         consistency,
         port: record.port,
         shards,

@@ -27,6 +27,7 @@ fn single(name: &str) -> CreateNamespace {
         shards: None,
         replicas: None,
         regions: Vec::new(),
+        survive: None,
         consistency: None,
         port: None,
         sites: Vec::new(),

@@ -2,6 +2,7 @@
 
 mod resize;
 pub mod sites;
+mod survival;
 
 use crate::admin::{self, Failure, Output, call};
 use crate::cli::{ConfirmArgs, HistoryArgs, ListingArgs, NamespaceCommand, SettingsArgs};
@@ -9,9 +10,9 @@ use crate::cluster::names;
 use crate::confirm::Confirmation;
 use crate::shell::quote;
 use crate::table::{add_column, align, row, table};
-use api::{Client, Command, CreateNamespace, Layout, Namespace, UpdateNamespace, UpdateQuota};
+use api::{Client, Command, CreateNamespace, Layout, Namespace, Survival, UpdateNamespace, UpdateQuota};
 use serde_json::json;
-use server::EtcdLimits;
+use server::{AdminCommand, EtcdLimits};
 use std::path::Path;
 use std::time::Duration;
 use stdx::show_span;
@@ -26,13 +27,28 @@ pub fn run(args: ListingArgs<NamespaceCommand>) -> Result<Output, Failure> {
         Ok::<_, Failure>(with_quota(client, &namespace.name, with_history(client, &namespace, show(&namespace, tls))?))
     };
     Ok(match args.command.unwrap_or(NamespaceCommand::List) {
-        NamespaceCommand::Create { name, layout, shards, settings } => {
+        NamespaceCommand::Create { name, layout, shards, settings, dry_run } => {
             check_history(layout, settings.history)?;
+            if dry_run {
+                let (layout, settings) = (layout.into(), survival::placement(&settings, false)?);
+                let command = AdminCommand::CreateNamespace { name: name.clone(), layout, shards, settings };
+                return survival::preview(client, &name, &command);
+            }
             let (replicas, regions, consistency, port) =
                 (settings.replicas, constraint(settings.regions)?, settings.consistency, settings.port);
-            let (sites, conditions) = (settings.sites, settings.conditions);
-            let request =
-                CreateNamespace { name, layout, shards, replicas, regions, consistency, port, sites, conditions };
+            let (survive, sites, conditions) = (settings.survive, settings.sites, settings.conditions);
+            let request = CreateNamespace {
+                name,
+                layout,
+                shards,
+                replicas,
+                regions,
+                survive,
+                consistency,
+                port,
+                sites,
+                conditions,
+            };
             let created = call(client, |client| client.create_namespace(&request))?;
             if settings.history.is_given() {
                 set_history(client, &created, settings.history)?;
@@ -46,10 +62,10 @@ pub fn run(args: ListingArgs<NamespaceCommand>) -> Result<Output, Failure> {
         }
         NamespaceCommand::Show { name } => describe(call(client, |client| client.namespace(&name))?)?,
         NamespaceCommand::Set { name, resize, settings, anywhere, limits, yes } => {
-            if let Some(shards) = resize.shards.filter(|_| resize.dry_run) {
-                return resize::preview(client, &name, shards);
-            }
             let converts = !settings.sites.is_empty();
+            if resize.dry_run && !converts {
+                return preview(client, &name, resize.shards, &settings, anywhere);
+            }
             let confirmation = Confirmation { args: ConfirmArgs { dry_run: resize.dry_run, yes }, as_json: args.json };
             if converts && let Some(dry_run) = sites::confirm_conversion(client, &name, &settings, confirmation)? {
                 return Ok(dry_run);
@@ -91,6 +107,24 @@ pub fn run(args: ListingArgs<NamespaceCommand>) -> Result<Output, Failure> {
     })
 }
 
+/// The dry run of `--shards` or `--survive`.
+fn preview(
+    client: &Client,
+    name: &str,
+    shards: Option<u16>,
+    args: &SettingsArgs,
+    anywhere: bool,
+) -> Result<Output, Failure> {
+    match (shards, args.survive) {
+        (Some(_), Some(_)) => Err(Failure::usage("--dry-run shows --shards or --survive, one at a time")),
+        (Some(shards), None) => resize::preview(client, name, shards),
+        (None, _) => {
+            let settings = survival::placement(args, anywhere)?;
+            survival::preview(client, name, &AdminCommand::SetNamespace { name: name.to_owned(), settings })
+        }
+    }
+}
+
 fn set(
     client: &Client,
     name: &str,
@@ -101,11 +135,10 @@ fn set(
 ) -> Result<Namespace, Failure> {
     let has_quota = *quota != UpdateQuota::default();
     if settings == SettingsArgs::default() && shards.is_none() && !anywhere && !has_quota {
-        let flags =
-            "--shards, --replicas, --region, --consistency, --port, --site, --conditions, --history or --revisions";
+        let flags = "--shards, --replicas, --region, --survive, --consistency, --port, --site, --conditions, --history or --revisions";
         return Err(Failure::usage(format!("name a change: {flags}\n    `polder quota set` changes limits")));
     }
-    let SettingsArgs { replicas, regions, consistency, port, sites, conditions, history } = settings;
+    let SettingsArgs { replicas, regions, survive, consistency, port, sites, conditions, history } = settings;
     let sites = Some(sites).filter(|sites| !sites.is_empty());
     let regions = Some(regions).filter(|regions| anywhere || !regions.is_empty()).map(constraint).transpose()?;
     if history.is_given() {
@@ -116,7 +149,7 @@ fn set(
     if has_quota {
         call(client, |client| client.update_namespace_quota(name, quota))?;
     }
-    let request = UpdateNamespace { shards, replicas, regions, consistency, port, sites, conditions };
+    let request = UpdateNamespace { shards, replicas, regions, survive, consistency, port, sites, conditions };
     call(client, |client| client.update_namespace(name, &request))
 }
 
@@ -221,6 +254,8 @@ fn show(namespace: &Namespace, tls: Option<&str>) -> Output {
         row([&"consistency", &namespace.consistency]),
         row([&"port", &port(namespace)]),
     ];
+    let goal = |goal| if goal == Survival::Region { "region" } else { "zone" };
+    settings.extend(namespace.survive.map(|survive| row([&"survive", &goal(survive)])));
     let rule = |conditions| if conditions == api::Conditions::Site { "site" } else { "refuse" };
     settings.extend(namespace.conditions.map(|conditions| row([&"conditions", &rule(conditions)])));
     let mut shards = vec![row([&"shard", &"slots", &"leader", &"replicas"])];

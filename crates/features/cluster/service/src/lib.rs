@@ -12,6 +12,7 @@ mod placement;
 mod preview;
 mod recovery;
 mod resize;
+mod round_trips;
 mod shared_settings;
 mod sites;
 mod stats;

@@ -4,7 +4,9 @@ use api::{PastStep, Plan, PlannedStep, StuckShards};
 use host::control::outages;
 use host::{Node, clock, redundancy};
 
-use cluster::placement::{ClusterView, Disk, Step, Stuck, foresee, plan, regional_shortages, shortage, stuck};
+use cluster::placement::{
+    ClusterView, Disk, Step, Stuck, foresee, plan, regional_shortages, shortage, stuck, survival_shortages,
+};
 use command::Reply;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -56,6 +58,7 @@ pub async fn current_plan(node: &Arc<Node>) -> Plan {
         warnings: damaged
             .chain(outages)
             .chain(redundancy::warning(map).filter(|_| redundancy::has_majority(node)))
+            .chain(survival_shortages(map, view).iter().map(|shortage| format!("With the usable nodes, {shortage}.")))
             .chain(view.no_space.iter().map(no_space_warning))
             .collect(),
         paused: map.placement_paused,
@@ -72,6 +75,7 @@ pub async fn current_plan(node: &Arc<Node>) -> Plan {
         later: if next.is_empty() { describe(foresee(map, view, rules)) } else { Vec::new() },
         next: describe(next),
         decided: decided.collect(),
+        round_trips: super::round_trips::between_regions(node, map),
     }
 }
 

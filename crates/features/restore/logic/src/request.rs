@@ -100,12 +100,16 @@ fn namespace(plan: &Plan, selection: &Selection, target: &ClusterMap) -> Restore
     let first = shards.first().and_then(|shard| plan.map.shards.get(&shard.id.0));
     let retention = first.map(|shard| shard.retention).unwrap_or_default();
     let sites = record.sites.as_ref().filter(|_| target.cluster_version.allows(Feature::Sites));
+    let survive = (!record.survival.is_zone() && target.cluster_version.allows(Feature::RegionalPlacement))
+        .then(|| record.survival.into());
     // A factor that only reflects the size of the source gives way to the target's default.
     let system = plan.map.namespace("system").map(|(_, system)| system.replication_factor.min(USUAL_REPLICAS));
     let settings = UpdateNamespace {
         shards: None,
-        replicas: Some(record.replication_factor).filter(|factor| sites.is_some() || Some(*factor) != system),
+        replicas: Some(record.replication_factor)
+            .filter(|factor| sites.is_some() || survive.is_some() || Some(*factor) != system),
         regions: Some(record.regions.iter().cloned().collect()),
+        survive,
         consistency: record.consistency.map(|level| level.to_string()),
         port: record.port.filter(|_| selection.source == selection.target),
         sites: sites.map(cluster::Sites::names),

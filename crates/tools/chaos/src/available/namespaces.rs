@@ -20,6 +20,7 @@ pub(super) fn create(site: &Site) -> Result<(), String> {
             shards: (layout == Layout::Sharded).then_some(SHARDS),
             replicas: site.endpoints.nodes.len().try_into().ok(),
             regions: Vec::new(),
+            survive: None,
             consistency: None,
             port: None,
             sites: REGIONS.map(str::to_owned).into(),

@@ -142,6 +142,7 @@ impl Target for Polder {
                 shards: (self.shards.iter().filter(|shard| shard.layout == layout).count() > 1).then_some(SHARDS),
                 replicas: None,
                 regions: Vec::new(),
+                survive: None,
                 consistency: None,
                 port: None,
                 sites: Vec::new(),

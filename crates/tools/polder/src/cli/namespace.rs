@@ -3,7 +3,7 @@
 use super::quota::{LIMIT_FLAGS, LimitArgs};
 use super::values::{count, duration};
 use crate::clock::millis;
-use api::{Conditions, Layout};
+use api::{Conditions, Layout, Survival};
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use clap::{ArgGroup, Args, Subcommand};
 use server::{Consistency, EtcdLimits};
@@ -24,6 +24,9 @@ pub enum NamespaceCommand {
         shards: Option<u16>,
         #[command(flatten)]
         settings: SettingsArgs,
+        /// Show what --survive would cost, or which nodes it lacks, and create nothing
+        #[arg(long, requires = "survive")]
+        dry_run: bool,
     },
     /// List all namespaces (the default)
     List,
@@ -34,6 +37,7 @@ pub enum NamespaceCommand {
     },
     /// Change a namespace; omitted options keep their values. `polder quota set` changes its limits
     #[command(group = ArgGroup::new("long_change").args(["shards", "sites"]))]
+    #[command(group = ArgGroup::new("previewed").args(["shards", "sites", "survive"]).multiple(true))]
     Set {
         /// The namespace
         name: String,
@@ -99,8 +103,8 @@ pub struct ResizeArgs {
     /// Grow or shrink a Redis namespace to this many shards, while it serves
     #[arg(long, value_name = "N")]
     pub shards: Option<u16>,
-    /// Show what --shards or --site would do and what it would cost, and change nothing
-    #[arg(long, requires = "long_change")]
+    /// Show what --shards, --site or --survive would do and what it would cost, and change nothing
+    #[arg(long, requires = "previewed")]
     pub dry_run: bool,
     /// Return when the change by --shards or --site has begun; `polder namespace show` follows it
     #[arg(long, requires = "long_change")]
@@ -115,6 +119,9 @@ pub struct SettingsArgs {
     /// Keep replicas on the nodes of this region (may be repeated); `any` removes the constraint
     #[arg(long = "region", value_name = "REGION", value_delimiter = ',')]
     pub regions: Vec<String>,
+    /// The largest failure through which it keeps serving; a new namespace has `zone`
+    #[arg(long, value_name = "GOAL", value_parser = survival())]
+    pub survive: Option<Survival>,
     /// Default level of reads: linearizable, session, bounded MS or eventual; with sites: available, session or eventual
     #[arg(long, value_name = "LEVEL", value_parser = consistency)]
     pub consistency: Option<String>,
@@ -166,6 +173,14 @@ fn layout() -> impl TypedValueParser<Value = Layout> {
     ];
     PossibleValuesParser::new(layouts)
         .try_map(|name| name.to_lowercase().replace("etcd", "coordination").parse::<Layout>())
+}
+
+fn survival() -> impl TypedValueParser<Value = Survival> {
+    let goals = [
+        PossibleValue::new("zone").help("Replicas are spread over zones"),
+        PossibleValue::new("region").help("Over at least three regions; every write waits for a second one"),
+    ];
+    PossibleValuesParser::new(goals).map(|goal| if goal == "region" { Survival::Region } else { Survival::Zone })
 }
 
 fn conditions() -> impl TypedValueParser<Value = Conditions> {

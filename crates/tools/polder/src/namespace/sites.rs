@@ -123,14 +123,8 @@ pub fn confirm_conversion(
     args: &SettingsArgs,
     confirmation: Confirmation,
 ) -> Result<Option<Output>, Failure> {
-    let regions = super::constraint(args.regions.clone())?;
-    let settings = NamespaceSettings {
-        replicas: args.replicas,
-        regions: (!args.regions.is_empty()).then(|| regions.into_iter().collect()),
-        consistency: args.consistency.as_ref().map(|level| level.parse().unwrap_or_default()),
-        sites: Some(args.sites.clone()),
-        ..NamespaceSettings::default()
-    };
+    let consistency = args.consistency.as_ref().map(|level| level.parse().unwrap_or_default());
+    let settings = NamespaceSettings { consistency, ..super::survival::placement(args, false)? };
     check(client, &AdminCommand::SetNamespace { name: name.to_owned(), settings })?;
     if !confirmation.args.yes && !confirmation.args.dry_run && !confirmation.asks() {
         return Err(Failure::usage("--site cannot be undone: confirm it with --yes; --dry-run shows what changes"));
