@@ -146,6 +146,7 @@ pub const PARTS: &[Part] = &[
     gate("sites", Cases("test_sites.py"), &[Faketime, PythonClients, Binary], "available namespaces: merging, old disks, clocks, backups and erasure"),
     gate("sites-admin", Cases("test_sites_admin.py"), &[Binary], "adding, removing and watching sites; converting a strong namespace"),
     gate("regions", Cases("test_regions.py"), &[Binary], "polder dev --regions: delays, cuts, restarts and bad input"),
+    gate("survival", Cases("test_survival.py"), &[Binary], "placement by region: refusals, the preview, and a namespace that loses a region"),
     gate("bench-report", Py("bench_report"), &[], "the verdicts of the benchmarks, and the updates of their page"),
     gate("tcl-quick", Py("tcl quick"), &[Tcl, ValkeySource, Binary], "Valkey's own tests that do not depend on timing"),
     gate("events", Py("events"), &[Binary], "events, log levels, the log's rate limit; no secret in a debug bundle"),

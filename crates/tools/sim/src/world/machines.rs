@@ -138,7 +138,7 @@ impl Machines {
         };
         let rules = Rules::default();
         let next = || plan(&map, &BTreeMap::new(), &rules).into_iter().next().map(|step| step.reason);
-        self.slots.iter().find_map(unwanted).or_else(next)
+        self.slots.iter().find_map(unwanted).or_else(next).or_else(|| super::survival::exposed(&map))
     }
 
     /// The replicas of a shard that are not at the same applied index; `None` when there are none.

@@ -32,6 +32,7 @@ mod reshape;
 mod restorer;
 mod sites;
 mod slot;
+mod survival;
 #[cfg(test)]
 mod tests;
 mod transactions;

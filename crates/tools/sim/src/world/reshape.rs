@@ -8,7 +8,7 @@ use crate::plan::Plan;
 use crate::upkeep::Work;
 use cluster::{
     AdminCommand, ClusterMap, Consistency, Layout, NamespaceRecord, NamespaceSettings, Retention, ShardRecord,
-    SlotRange,
+    SlotRange, Survival,
 };
 use std::collections::BTreeSet;
 use stdx::{NodeId, Rng};
@@ -83,6 +83,7 @@ fn replicated(map: &ClusterMap, plan: &Plan, rng: &mut Rng) -> Option<AdminComma
 }
 
 /// Constrains a namespace to as few regions as have enough nodes, not counting those that will leave; or lifts its constraint.
+/// A namespace without one to lift gets the other survival goal, unless that could keep a node from leaving.
 fn constrained(map: &ClusterMap, plan: &Plan, rng: &mut Rng) -> Option<AdminCommand> {
     let namespace = any_namespace(map, rng)?;
     let stays = |id: u64| !plan.upkeep.chores.iter().any(|chore| chore.work == Work::Leave(NodeId(id)));
@@ -91,6 +92,14 @@ fn constrained(map: &ClusterMap, plan: &Plan, rng: &mut Rng) -> Option<AdminComm
     let needed = usize::from(namespace.replication_factor).max(plan.bootstrap_factor());
     let mut regions = BTreeSet::new();
     let (all, anywhere) = (staying.len(), rng.one_in(ANYWHERE_ONE_IN));
+    if anywhere
+        && namespace.regions.is_empty()
+        && !plan.upkeep.chores.iter().any(|chore| matches!(chore.work, Work::Leave(_)))
+    {
+        let goal = if namespace.survival.is_zone() { Survival::Region } else { Survival::Zone };
+        let settings = NamespaceSettings { survival: Some(goal), ..Default::default() };
+        return Some(AdminCommand::SetNamespace { name: namespace.name.clone(), settings });
+    }
     while !anywhere && all - staying.len() < needed {
         let region = *staying.get(rng.below(staying.len().max(1) as u64) as usize)?;
         staying.retain(|other| *other != region);
