@@ -16,10 +16,10 @@ mod tests;
 
 /// What `GET /cluster/map` answers, and what is decided from it, for programs that steer a cluster from outside.
 pub use cluster::{
-    AdminCommand, BackupKey, BackupSpec, ClusterMap, ClusterVersion, Consistency, Role, SLOT_COUNT,
+    AdminCommand, BackupKey, BackupSpec, ClusterMap, ClusterVersion, Consistency, Role, SLOT_COUNT, loss,
     placement::MERGE_BYTES_MAX, recovery, scaling, upgrade,
 };
-pub use cluster::{Feature, NamespaceSettings, PausedSchedule, Sites};
+pub use cluster::{Feature, NamespaceSettings, PausedSchedule, SiteState, Sites};
 pub use config;
 pub use host::QUICK_BUILD_NOTICE;
 pub use host::admission::exemptions;

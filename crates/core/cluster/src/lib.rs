@@ -10,7 +10,8 @@
 //! ```
 //!
 //! Other pure functions compute the number of nodes for an external controller (`scaling`), the restart order of a rolling
-//! upgrade (`upgrade`), slow nodes (`health`), and the recovery of shards that lost their majority (`recovery`).
+//! upgrade (`upgrade`), slow nodes (`health`), what the loss of some nodes would cost (`loss`), and the recovery of shards that lost
+//! their majority (`recovery`).
 //!
 //! Not here: Raft itself (`consensus`), how frames are encoded (`protocol`), the execution of changes (`node`).
 
@@ -33,6 +34,7 @@ mod identity;
 mod invariants;
 mod keyspace;
 mod leaving;
+pub mod loss;
 mod map;
 mod merge;
 mod message;

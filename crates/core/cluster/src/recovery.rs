@@ -7,11 +7,18 @@
 //! This can lose acknowledged writes: entries that only the lost nodes had are gone, and all entries of a recovery source count
 //! as committed. So it never happens automatically.
 
+mod sites;
+#[cfg(test)]
+pub(crate) mod testing;
+
+pub(crate) use sites::may_stay;
+
 use crate::NamespaceId;
 use crate::admin_command::Refusal;
 use crate::map::{ClusterMap, ShardRecord};
 use crate::version::Feature;
 use serde::{Deserialize, Serialize};
+use sites::RolledBackSites;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use stdx::{NodeId, ShardId};
@@ -83,8 +90,7 @@ pub fn assess(map: &ClusterMap, survivors: &BTreeMap<u64, Logs>) -> Result<Recov
     let mut recovery = Recovery::default();
     for (shard, record) in &map.shards {
         let end = |node: &u64| survivors.get(node)?.get(shard).copied();
-        let decides = |voters: &[u64]| voters.is_empty() || voters.iter().filter_map(end).count() > voters.len() / 2;
-        if decides(&record.replicas) && decides(&record.from) {
+        if keeps_majority(record, |node| end(node).is_some()) {
             continue;
         }
         let members = record.replicas.iter().chain(&record.from);
@@ -101,6 +107,13 @@ pub fn assess(map: &ClusterMap, survivors: &BTreeMap<u64, Logs>) -> Result<Recov
     Ok(recovery)
 }
 
+/// Whether a shard can still commit. During a move it needs a majority of both its old and its new members.
+pub(crate) fn keeps_majority(record: &ShardRecord, survives: impl Fn(&u64) -> bool) -> bool {
+    let decides =
+        |voters: &[u64]| voters.is_empty() || voters.iter().filter(|node| survives(node)).count() > voters.len() / 2;
+    decides(&record.replicas) && decides(&record.from)
+}
+
 impl ClusterMap {
     /// Removes lost nodes and their replicas from the map.
     pub(crate) fn lose(
@@ -111,8 +124,7 @@ impl ClusterMap {
     ) -> Result<(), Refusal> {
         lost.iter().try_for_each(|node| self.topology().known(*node))?;
         self.version += VERSION_LEAP;
-        let rolled_back =
-            BTreeSet::from_iter(inherited.union(emptied).filter_map(|shard| self.namespace_of(ShardId(*shard))));
+        let rolled_back = RolledBackSites::new(self, inherited, emptied);
         self.nodes.retain(|node, _| !lost.contains(node));
         self.draining.retain(|node| !lost.contains(node));
         emptied.iter().try_for_each(|shard| self.begin_empty(*shard))?;
@@ -138,7 +150,7 @@ impl ClusterMap {
             // All nodes that bootstrap a group must use the same members.
             record.forming.iter_mut().for_each(|forming| forming.initial_members.clear());
         }
-        rolled_back.into_iter().for_each(|namespace| self.replace_site(namespace));
+        rolled_back.replace(self);
         Ok(())
     }
 

@@ -31,6 +31,7 @@ mod history;
 mod hot;
 pub mod http;
 mod join;
+mod loss;
 mod namespace;
 mod openapi;
 mod operation;
@@ -88,6 +89,7 @@ pub use events::{
 pub use history::{HISTORY_POINTS_MAX, HISTORY_SECONDS_MAX, History, HistoryQuery, NodeHistory};
 pub use hot::{ContendedKey, CrossShardRate, Hot, HotKey, HotShard};
 pub use join::{CaBundle, CertificateRequest, NodeCertificate};
+pub use loss::{Loss, LossOutcome, NamespaceLoss};
 pub use metering::{CostBasis, CostReport, CostSettings, Money, Month, Resource, Usage as MeteredUsage};
 pub use namespace::{
     CreateNamespace, Endpoint, Layout, NAMESPACE_TIMEOUT, Namespace, NamespaceList, NamespaceResize, NamespaceShard,

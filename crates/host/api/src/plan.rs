@@ -41,6 +41,9 @@ pub struct Plan {
     /// The measured round trips between regions: what a write pays if its shard's majority spans them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub round_trips: Vec<RegionRoundTrip>,
+    /// What the loss of each region would cost, if the cluster has at least two.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub region_losses: Vec<crate::Loss>,
 }
 
 /// The round trip between two regions.

@@ -4,7 +4,7 @@ use crate::admin::{self, Failure, Output};
 use crate::cli::{AdmissionMode, ClusterCommand, GroupArgs, NodeCommand};
 use crate::clock::millis;
 use crate::table::counted;
-use crate::{check, node, recover, status, upgrade};
+use crate::{check, node, recover, status, upgrade, what_if};
 use api::{Client, Command, CreateToken, PastStep, Plan, StuckShards};
 use serde_json::json;
 use server::config::http_beside;
@@ -26,7 +26,8 @@ pub fn run(args: GroupArgs<ClusterCommand>) -> Result<ExitCode, Failure> {
         ClusterCommand::Status => return status::show(client, as_json),
         ClusterCommand::Upgrade(args) => return upgrade::run(client, &args, as_json),
         ClusterCommand::Recover(args) => recover::run(client, &args, as_json)?,
-        ClusterCommand::Plan => {
+        ClusterCommand::Plan { without } if !without.is_empty() => what_if::run(client, without)?,
+        ClusterCommand::Plan { .. } => {
             let plan = admin::call(client, Client::plan)?;
             Output { text: render(&plan), json: json!(plan) }
         }

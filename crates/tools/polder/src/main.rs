@@ -67,6 +67,7 @@ mod top;
 mod upgrade;
 mod user;
 mod version;
+mod what_if;
 mod written;
 
 use cli::{Command, ConfigCommand};

@@ -8,8 +8,8 @@ use crate::confirm::Confirmation;
 use crate::table::{align, row};
 use api::{BackupJob, Client, Command, RestoreSelection, StartRestoreJob};
 use serde_json::{Value, json};
-use server::ClusterMap;
 use server::recovery::{Logs, Recovery, assess};
+use server::{ClusterMap, SiteState};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
@@ -41,8 +41,8 @@ pub fn run(client: &Client, args: &RecoverArgs, as_json: bool) -> Result<Output,
         emptied: recovery.emptied.iter().copied().collect(),
     };
     // Check the last step before the first, which cannot be undone.
-    let after = map.after(&command.clone().into()).map_err(refused)?;
-    let sites = after.map(|after| site_changes(&map, &after)).unwrap_or_default();
+    let after = map.after(&command.clone().into()).map_err(refused)?.unwrap_or_else(|| map.clone());
+    let sites = site_changes(&map, &after);
     let confirmation = Confirmation { args: args.confirm, as_json }.accepted(args.accept_data_loss);
     let sizes = client.cluster_stats().map(|stats| stats.shards).unwrap_or_default();
     let sizes: BTreeMap<u32, u64> = sizes.iter().filter_map(|shard| Some((shard.shard, shard.bytes?))).collect();
@@ -62,7 +62,7 @@ pub fn run(client: &Client, args: &RecoverArgs, as_json: bool) -> Result<Output,
     }
     confirmation.check("Recover, and accept this loss?", || Ok(output("")))?;
     // A schedule goes on to archive the emptied shards, so its newest time is taken before that.
-    let advice = restore_advice(client, &map, &recovery);
+    let advice = restore_advice(client, &map, &after, &recovery);
     elect_sources(client, &map, &recovery)?;
     admin::submit(client, &command)?;
     let next = if lost.is_empty() { "" } else { " Add nodes now: `polder cluster plan` says what is missing." };
@@ -70,10 +70,15 @@ pub fn run(client: &Client, args: &RecoverArgs, as_json: bool) -> Result<Output,
 }
 
 /// A command for each namespace that loses its data. A site that has others to copy from needs none.
-fn restore_advice(client: &Client, map: &ClusterMap, recovery: &Recovery) -> String {
+fn restore_advice(client: &Client, map: &ClusterMap, after: &ClusterMap, recovery: &Recovery) -> String {
     let emptied: BTreeSet<_> =
         recovery.emptied.iter().filter_map(|shard| Some(map.shards.get(shard)?.namespace)).collect();
-    let has_source = |id| map.sites(id).is_some_and(|sites| sites.serving().any(|(site, _)| !emptied.contains(&site)));
+    let has_source = |id| {
+        // A site that was still joining has only a part of the data.
+        let is_whole =
+            |site| !emptied.contains(&site) && map.site(site).is_some_and(|it| it.state != SiteState::Joining);
+        after.sites(map.parent_of(id)).is_some_and(|sites| sites.serving().any(|(site, _)| is_whole(site)))
+    };
     let lost = emptied.iter().filter(|id| !has_source(**id)).filter_map(|id| map.namespaces.get(&map.parent_of(*id)));
     let names: BTreeSet<&str> = lost.map(|namespace| namespace.name.as_str()).collect();
     let jobs = if names.is_empty() { Vec::new() } else { client.backups().map(|list| list.jobs).unwrap_or_default() };
@@ -211,12 +216,16 @@ fn explain_torn(map: &ClusterMap, recovery: &Recovery) -> String {
     )
 }
 
-/// What becomes of the sites that a recovery separates from the others.
+/// What becomes of the sites whose state a recovery changes.
 fn site_changes(before: &ClusterMap, after: &ClusterMap) -> Vec<String> {
     let changes = before.namespaces.iter().filter_map(|(id, record)| {
         let site = before.site(*id).filter(|site| after.site(*id).is_none_or(|then| then.state != site.state))?;
         let (namespace, name) = (&record.name, stdx::escape(&site.name));
         let fate = match after.site(*id) {
+            Some(then) if then.state == SiteState::Serving => {
+                let caveat = if site.state == SiteState::Joining { " It had not copied all of it." } else { "" };
+                return Some(format!("Site {name} of {namespace} serves, because it has the most data left.{caveat}"));
+            }
             Some(_) => format!("is detached; what is left of it stays readable as {namespace}@{id}"),
             None => "is removed".to_owned(),
         };

@@ -3,7 +3,7 @@
 use crate::fault::Counts;
 use crate::layers::{Cases, Layer, pauses};
 use crate::plan::Plan;
-use crate::world::{Group, Note, World, diverged, unresolved, untimely};
+use crate::world::{Group, Note, World, diverged, lose_regions, unresolved, untimely};
 use std::any::Any;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -117,17 +117,12 @@ pub fn run(plan: &Plan) -> Outcome {
         return run(plan.seed);
     }
     let mut world = World::new(plan.clone());
-    let ran = catch_unwind(AssertUnwindSafe(|| {
+    let mut failure = failure_of(|| {
         world.run_for(plan.faulty);
         world.heal();
         phases(&mut world)
-    }));
-    let mut failure = match ran {
-        Ok(ran) => ran.err(),
-        Err(payload) => Some(Failure::Panic(words_of(payload.as_ref()))),
-    };
+    });
     let mut outcome = Outcome {
-        trace: world.trace,
         answered: world.operations().0,
         unknown: world.operations().1,
         fault_replies: world.fault_replies(),
@@ -138,9 +133,13 @@ pub fn run(plan: &Plan) -> Outcome {
         snapshots: world.transfers.0,
         rebuilt: world.transfers.1,
         given_up: world.given_up(),
-        notes: std::mem::take(&mut world.notes),
         ..Outcome::default()
     };
+    // Counts and cases are read from the cluster map, so they are taken before a recovery replaces its shards.
+    if failure.is_none() && plan.layer == Some(Layer::Available) {
+        failure = failure_of(|| lose_regions(&mut world, &mut outcome.cases));
+    }
+    (outcome.trace, outcome.notes) = (world.trace, std::mem::take(&mut world.notes));
     outcome.cases.extend(pauses::cases(plan, &outcome.counts));
     // Histories are checked in any case: a violation that clients saw says more than a broken invariant.
     for Group { workload, history, .. } in world.into_groups() {
@@ -159,6 +158,13 @@ pub fn run(plan: &Plan) -> Outcome {
     }
     outcome.failure = failure;
     outcome
+}
+
+fn failure_of(phases: impl FnOnce() -> Result<(), Failure>) -> Option<Failure> {
+    match catch_unwind(AssertUnwindSafe(phases)) {
+        Ok(ran) => ran.err(),
+        Err(payload) => Some(Failure::Panic(words_of(payload.as_ref()))),
+    }
 }
 
 pub(crate) fn words_of(payload: &(dyn Any + Send)) -> String {
@@ -194,7 +200,11 @@ fn phases(world: &mut World) -> Result<(), Failure> {
 }
 
 /// Runs until nothing is missing.
-fn wait(world: &mut World, most: Duration, missing: impl Fn(&World) -> Option<String>) -> Result<(), Failure> {
+pub(crate) fn wait(
+    world: &mut World,
+    most: Duration,
+    missing: impl Fn(&World) -> Option<String>,
+) -> Result<(), Failure> {
     let end = world.elapsed() + most;
     loop {
         broken(world)?;

@@ -1,6 +1,6 @@
 //! The shards with damaged replicas and the way out for each, for the plan and the doctor.
 
-use cluster::{BackupEnd, BackupJob, ClusterMap, NamespaceId};
+use cluster::{BackupEnd, BackupJob, ClusterMap, NamespaceId, SiteState};
 use host::datadir::list_set_aside;
 use host::{Json, Node, tasks};
 use serde::{Deserialize, Serialize};
@@ -106,7 +106,8 @@ fn assess(map: &ClusterMap, shard: u32, reports: &BTreeMap<NodeId, Report>) -> O
     let has_intact = &incomplete | &damaged != members;
     let namespace = &map.namespaces.get(&record.namespace)?.name;
     let restore = format!("put the damaged files back, or run `{}`", restore_command(map, record.namespace, namespace));
-    let rescue = rescue_advice(shard, namespace, reports);
+    let (rescue, copy) =
+        (rescue_advice(shard, namespace, reports), site_advice(map, record.namespace, namespace, reports));
     let (state, remedy) = if is_repairing && !with(|report| &report.short_of_space).is_empty() {
         ("waits for disk space", "its damaged data is deleted first; if this lasts, delete keys or enlarge those disks")
     } else if is_repairing {
@@ -123,11 +124,8 @@ fn assess(map: &ClusterMap, shard: u32, reports: &BTreeMap<NodeId, Report>) -> O
         )
     } else if shard == ShardId::SYSTEM.0 {
         ("has no intact replica", "put the damaged files back, or run `polder backup restore` into a new cluster")
-    } else if incomplete == members && map.site(record.namespace).is_some() {
-        (
-            "has no intact replica",
-            "mount the missing volume or put the damaged files back; or run `polder cluster recover`, and a new site copies from the others",
-        )
+    } else if let Some(copy) = &copy {
+        ("has no intact replica", copy.as_str())
     } else if let Some(rescue) = rescue.as_deref().filter(|_| incomplete == members) {
         ("has no intact replica", rescue)
     } else if incomplete == members {
@@ -139,8 +137,39 @@ fn assess(map: &ClusterMap, shard: u32, reports: &BTreeMap<NodeId, Report>) -> O
         ("has no intact replica", restore.as_str())
     };
     let nodes = Vec::from_iter(damaged.iter().map(NodeId::to_string)).join(" ");
-    let what = format!("s{shard} of namespace {namespace} is damaged on {nodes} and {state}");
+    let site = map.site(record.namespace).map(|site| format!("site {} of ", site.name)).unwrap_or_default();
+    let what = format!("s{shard} of {site}namespace {namespace} is damaged on {nodes} and {state}");
     Some(DamagedShard { is_repairing, what, remedy: remedy.to_owned() })
+}
+
+/// How to replace a site, if another one can supply the data. A restore would roll that one back too.
+fn site_advice(
+    map: &ClusterMap,
+    id: NamespaceId,
+    namespace: &str,
+    reports: &BTreeMap<NodeId, Report>,
+) -> Option<String> {
+    let is_intact = |shard: u32, node: &u64| {
+        let lists_shard =
+            |it: &Report| [&it.quarantined, &it.incomplete, &it.unreadable].iter().any(|set| set.contains(&shard));
+        !reports.get(&NodeId(*node)).is_some_and(lists_shard)
+    };
+    let is_whole =
+        |site| map.shards_of(site).all(|(shard, it)| it.replicas.iter().any(|node| is_intact(shard.0, node)));
+    let site = map.site(id)?;
+    let has_source = map.sites(id)?.serving().any(|(other, _)| other != id && is_whole(other));
+    let remove = |name: &str| format!("`polder namespace site remove {namespace} {name} --force`");
+    let replace = match site.state {
+        SiteState::Detached => format!("delete this detached site with {}", remove(&id.to_string())),
+        _ if !has_source => return None,
+        SiteState::Leaving => format!("give up the site's unsent writes with {}", remove(&site.name)),
+        SiteState::Joining | SiteState::Serving => format!(
+            "copy the site anew from the others, which loses only its unsent writes: {}, then `polder namespace site add {namespace} {}`",
+            remove(&site.name),
+            site.name
+        ),
+    };
+    Some(format!("mount the missing volume or put the damaged files back; or {replace}"))
 }
 
 /// How to get a shard's data from the folders that were set aside, if any may have it. The restore replaces nothing, because a
@@ -165,4 +194,42 @@ fn restore_command(map: &ClusterMap, id: NamespaceId, name: &str) -> String {
     let job = map.backups.jobs.iter().rev().find(|(_, job)| has_backup(job) && job.spec.covers(map, id));
     let source = job.map_or("--from URL".to_owned(), |(job, _)| format!("--backup {job}"));
     format!("polder backup restore --namespace {name} --replace {source}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use cluster::{AdminCommand, Layout, NamespaceSettings, NodeRecord};
+
+    /// The remedy for site `eu` of `carts`, when the only replicas of these sites are damaged.
+    fn remedy(damaged: &[&str], report: fn(BTreeSet<u32>) -> Report) -> String {
+        let node = |(id, region): (u16, &str)| {
+            (u64::from(id), NodeRecord { region: region.to_owned(), engine: 1, ..NodeRecord::at("host", [id; 5]) })
+        };
+        let map = cluster::bootstrap((1..).zip(["eu", "us"]).map(node).collect(), 1);
+        let sites = Some(vec!["eu".to_owned(), "us".to_owned()]);
+        let settings = NamespaceSettings { replicas: Some(1), sites, ..NamespaceSettings::default() };
+        let create =
+            AdminCommand::CreateNamespace { name: "carts".into(), layout: Layout::Colocated, shards: None, settings };
+        let map = map.after(&create).unwrap().unwrap();
+        let sites = map.sites(map.namespace("carts").unwrap().0).unwrap();
+        let shard = |site: &str| map.shards_of(sites.find(site).unwrap()).next().unwrap();
+        let reports =
+            damaged.iter().map(|site| shard(site)).map(|(id, it)| (NodeId(it.replicas[0]), report([id.0].into())));
+        assess(&map, shard("eu").0.0, &reports.collect()).unwrap().remedy
+    }
+
+    #[test]
+    fn a_damaged_site_is_copied_anew_while_another_has_the_data() {
+        let lost_disk: fn(BTreeSet<u32>) -> Report =
+            |shards| Report { quarantined: shards.clone(), incomplete: shards, ..Report::default() };
+        let bad_keys: fn(BTreeSet<u32>) -> Report = |unreadable| Report { unreadable, ..Report::default() };
+        for report in [lost_disk, bad_keys] {
+            let one = remedy(&["eu"], report);
+            assert!(one.ends_with("remove carts eu --force`, then `polder namespace site add carts eu`"), "{one}");
+            assert!(!one.contains("restore"), "{one}");
+            let both = remedy(&["eu", "us"], report);
+            assert!(both.contains("restore") && !both.contains("site remove"), "{both}");
+        }
+    }
 }

@@ -1,6 +1,6 @@
 //! The placement plan: what moves, what moved lately, what would move next, and why.
 
-use api::{PastStep, Plan, PlannedStep, StuckShards};
+use api::{Loss, PastStep, Plan, PlannedStep, StuckShards};
 use host::control::outages;
 use host::{Node, clock, redundancy};
 
@@ -76,6 +76,7 @@ pub async fn current_plan(node: &Arc<Node>) -> Plan {
         next: describe(next),
         decided: decided.collect(),
         round_trips: super::round_trips::between_regions(node, map),
+        region_losses: Loss::of_regions(map),
     }
 }
 

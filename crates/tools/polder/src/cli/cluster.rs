@@ -11,7 +11,12 @@ pub enum ClusterCommand {
     /// Show the nodes, the shards and their leaders
     Status,
     /// Show the current, pending and recent replica moves, with their reasons
-    Plan,
+    Plan {
+        /// Instead, show whether each namespace would serve, need recovery or be lost without this region (eu), zone (eu/a) or node
+        /// (n3). Repeat it to lose several at once
+        #[arg(long, value_name = "REGION|ZONE|NODE")]
+        without: Vec<String>,
+    },
     /// The same as `polder node drain`
     #[command(hide = true)]
     Drain(OneNode),

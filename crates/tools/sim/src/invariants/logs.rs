@@ -194,6 +194,11 @@ impl Logs {
         }
         Ok(())
     }
+
+    /// Drops the logs of a node that is lost for good.
+    pub fn remove_node(&mut self, node: NodeId) {
+        self.logs.retain(|(_, holder), _| *holder != node);
+    }
 }
 
 #[cfg(test)]

@@ -144,7 +144,8 @@ pub struct Invariants {
     leaders: Leaders,
     replicas: Replicas,
     bounds: Bounds,
-    members: Members,
+    /// `None` once nodes are lost for good, because a recovery commits without a majority.
+    members: Option<Members>,
     versions: ClusterVersions,
     maps: Maps,
 }
@@ -165,7 +166,7 @@ impl Invariants {
     /// Rules for a cluster with these members of each shard.
     pub fn new(members: BTreeMap<ShardId, Vec<NodeId>>, plan: &Plan) -> Invariants {
         Invariants {
-            members: Members::new(members, plan),
+            members: Some(Members::new(members, plan)),
             bounds: Bounds::new(plan.shape.flush_bytes),
             retention: atlas::logs_have_room(plan).then(Retention::default),
             ..Invariants::default()
@@ -195,7 +196,8 @@ impl Invariants {
             Seen::Committed(shard, entries) => {
                 for entry in &entries {
                     if self.ledger.committed(node, shard, entry)? {
-                        self.members.agree(shard, entry, |node| self.logs.holds(node, shard, entry))?;
+                        let holds = |node| self.logs.holds(node, shard, entry);
+                        self.members.iter().try_for_each(|members| members.agree(shard, entry, holds))?;
                         leases::none_older(shard, entry.term, &leases(shard))?;
                     }
                 }
@@ -204,8 +206,12 @@ impl Invariants {
             // The archivist keeps these.
             Seen::Entries(..) | Seen::Acknowledged(..) => Ok(()),
             Seen::Leads(shard, term) => self.leaders.leads(node, shard, term),
-            Seen::Confirmed(shard, others) => self.members.confirm(shard, node, &others),
-            Seen::Members(shard, index, members) => self.members.changed(shard, index, members),
+            Seen::Confirmed(shard, others) => {
+                self.members.iter().try_for_each(|members| members.confirm(shard, node, &others))
+            }
+            Seen::Members(shard, index, members) => {
+                self.members.as_mut().map_or(Ok(()), |known| known.changed(shard, index, members))
+            }
             Seen::Installed(shard, index) => {
                 self.ledger.installed(node, shard, index);
                 Ok(())
@@ -234,7 +240,14 @@ impl Invariants {
     pub fn adopted(&mut self, node: NodeId, program: ClusterVersion, map: &ClusterMap) -> Result<(), Broken> {
         self.versions.adopted(node, program, map)?;
         self.maps.adopted(node, map)?;
-        self.members.adopted(map)
+        self.members.iter_mut().try_for_each(|members| members.adopted(map))
+    }
+
+    /// These nodes are lost for good. A recovery may overwrite what only they had, so the survivors need only agree with each other.
+    pub fn lose(&mut self, nodes: &BTreeSet<u64>) {
+        nodes.iter().for_each(|node| self.logs.remove_node(NodeId(*node)));
+        (self.members, self.retention) = (None, None);
+        (self.ledger, self.leaders, self.replicas) = Default::default();
     }
 
     /// Compares the logs of all nodes, and the state of replicas at the same index.

@@ -2,7 +2,7 @@
 
 use super::{NodeEffect, SimNode, Waiter};
 use cluster::{AdminCommand, Control, PeerMessage, Work};
-use node::Task;
+use node::{ConsensusInput, Task};
 use stdx::{Mono, ShardId};
 
 impl SimNode {
@@ -16,6 +16,11 @@ impl SimNode {
         // No connection has this number.
         let nobody = Waiter::Client { connection: u64::MAX, slot: 0, part: 0, shard };
         self.submit_control(shard, control, nobody, now, out);
+    }
+
+    /// Makes the replica of a shard its only voter, as an operator does in a recovery.
+    pub fn force_sole_voter(&mut self, shard: ShardId, out: &mut Vec<NodeEffect>) {
+        self.consensus_input(self.worker_of(shard), ConsensusInput::ForceSoleVoter(shard), out);
     }
 
     /// Sends the messages of transactions to a shard, through the disruptor if the plan has one.

@@ -28,6 +28,7 @@ mod metered;
 mod operators;
 mod privacy;
 mod quotas;
+mod region_loss;
 mod reshape;
 mod restorer;
 mod sites;
@@ -39,6 +40,7 @@ mod transactions;
 
 pub use clients::Group;
 pub use clocks::untimely;
+pub use region_loss::lose_regions;
 pub use sites::diverged;
 pub use transactions::unresolved;
 

@@ -47,7 +47,7 @@ pub fn check(nodes: &Machines, plan: &Plan, history: &[Operation]) -> Result<(),
 }
 
 /// A site's keys, with the expired ones; `None` while a replica is missing.
-fn site_data(nodes: &Machines, map: &ClusterMap, site: NamespaceId) -> Option<SiteData> {
+pub(super) fn site_data(nodes: &Machines, map: &ClusterMap, site: NamespaceId) -> Option<SiteData> {
     let mut data = SiteData::new();
     for [read, key] in Convergence::reads() {
         let (shard, record) = map.shards_of(site).find(|(_, shard)| shard.slots.contains(slot_of(&key)))?;

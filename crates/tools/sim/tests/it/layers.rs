@@ -79,6 +79,16 @@ fn the_sites_of_a_cluster_converge() {
 }
 
 #[test]
+fn the_data_of_a_sole_surviving_replica_outlives_the_loss_of_regions() {
+    let has_case = |seed| {
+        let outcome = run(&Layer::Available.plan(seed));
+        assert_eq!(outcome.failure, None, "seed {seed}");
+        outcome.cases.contains_key("only a minority of one site survives")
+    };
+    assert!((1..=60).any(has_case));
+}
+
+#[test]
 fn a_cluster_and_its_copy_never_share_a_timeline() {
     // In seed 19, a merge frees the names under which a copy of the memory goes on writing.
     check_seeds(Layer::Copies, 1..=30);

@@ -1,7 +1,7 @@
-//! Checks of the cluster map: whether the cluster survives the loss of a node, a machine or a zone.
+//! Checks of the cluster map: whether the cluster survives the loss of a node, a machine, a zone or a region.
 
-use api::Finding;
 use api::Severity::{Critical, Info, Warning};
+use api::{Finding, Loss, LossOutcome};
 use cluster::{ClusterMap, ClusterVersion, NodeRecord, ShardRecord};
 use config::Address;
 use host::admin::listed;
@@ -72,7 +72,31 @@ pub fn of_map(map: &ClusterMap, cluster_version_max: ClusterVersion) -> Vec<Find
         let remedy = "`polder cluster upgrade`, and at its end `polder cluster upgrade --finish`";
         add(Warning, "unfinished-upgrade", message, remedy);
     }
+    findings.extend(region_losses(map));
     findings
+}
+
+/// A warning for each region whose loss no recovery would make up for.
+fn region_losses(map: &ClusterMap) -> Vec<Finding> {
+    let losses = Loss::of_regions(map);
+    let protect = if losses.len() > 2 { "`--survive region` or sites" } else { "sites" };
+    let finding = |loss: &Loss| {
+        let (region, lost) = (loss.without.join(", "), Vec::from_iter(loss.with_outcome(LossOutcome::Lost)));
+        let (what, remedy) = if lost.contains(&"system") {
+            let remedy =
+                "the system shard needs a replica in another region, which placement adds once an upgrade is finished";
+            (format!("{}, and the cluster could not be recovered", listed(&lost)), remedy.to_owned())
+        } else {
+            (
+                listed(&lost),
+                format!("give them {protect} with `polder namespace set`, or keep backups in another region"),
+            )
+        };
+        let message = format!("losing region {region} would lose the data of {what}");
+        let remedy = format!("{remedy}; `polder cluster plan --without {region}` has the details");
+        (!lost.is_empty()).then(|| Finding::of_cluster(Warning, "region-loss", message, remedy))
+    };
+    losses.iter().filter_map(finding).collect()
 }
 
 /// Whether a shard that could survive a node's failure loses its majority with one failure domain.
@@ -119,5 +143,26 @@ mod tests {
         assert_eq!(found(&sound, |map| map.cluster_version = ClusterVersion(9)), ["warning unfinished-upgrade"]);
         let one_replica = |map: &mut ClusterMap| map.shards.values_mut().for_each(|shard| shard.replicas.truncate(1));
         assert_eq!(found(&sound, one_replica), ["critical too-few-replicas"]);
+    }
+
+    #[test]
+    fn a_region_is_reported_if_its_loss_would_be_final() {
+        let messages = |regions: [&str; 4], system: [u64; 3]| {
+            let node = |(id, region): (u16, &str)| {
+                (u64::from(id), NodeRecord { region: region.to_owned(), ..NodeRecord::at("host", [id; 5]) })
+            };
+            let mut map = cluster::bootstrap((1..).zip(regions).map(node).collect(), 1);
+            map.shards.get_mut(&0).unwrap().replicas = system.to_vec();
+            Vec::from_iter(region_losses(&map).into_iter().map(|finding| finding.message))
+        };
+        assert!(messages(["eu"; 4], [1, 2, 3]).is_empty());
+        assert!(messages(["eu", "eu", "us", "us"], [1, 2, 3]).is_empty(), "a recovery finds every shard");
+        let [data] = &messages(["eu", "eu", "eu", "us"], [1, 2, 4])[..] else { panic!("only eu holds data") };
+        assert!(
+            data.starts_with("losing region eu would lose the data of default") && !data.contains("system"),
+            "{data}"
+        );
+        let [all] = &messages(["eu", "eu", "eu", "us"], [1, 2, 3])[..] else { panic!("only eu holds data") };
+        assert!(all.ends_with("the cluster could not be recovered"), "{all}");
     }
 }

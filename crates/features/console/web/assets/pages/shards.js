@@ -9,11 +9,15 @@ import { count, duration, nodeList } from "../lib/format.js";
 import { may } from "../lib/session.js";
 import { numberField } from "../ui/fields.js";
 import { badge, button, card, nodeLink, notice, prose, stacked } from "../ui/parts.js";
-import { LiveTable } from "../ui/table.js";
+import { LiveTable, table } from "../ui/table.js";
 
 /** @import { Tone } from "../ui/parts.js" */
+/** @import { Column } from "../ui/table.js" */
 /** @typedef {Api.ShardStatus & { down: number[], health: import("../cluster/health.js").ShardHealth }} Row */
 /** @typedef {{ tone: Tone, when: string, reason: string }} Step */
+
+/** The most namespaces that one cell names. */
+const NAMES_MAX = 12;
 
 /** @type {import("../pages.js").Page} */
 export const page = {
@@ -60,14 +64,16 @@ export const page = {
       ],
     });
     const pause = h("div");
+    const losses = h("div");
     const refresh = view.poll("the plan", async () => {
       /** @type {Api.Plan} */
       const plan = await get("/cluster/plan");
       moves.set(stepsOf(plan));
+      update(losses, plan.region_losses && card("If a region is lost", lossTable(plan.region_losses)));
       update(pause, plan.paused && notice("warn", "Placement is paused: nothing is repaired, drained or balanced."));
       update(view.actions, may("operate") && pauseButton(plan.paused, refresh));
     });
-    return [missing, pause, card("Moves", moves.node), card("Shards", shards.node, shards.filter)];
+    return [missing, pause, card("Moves", moves.node), card("Shards", shards.node, shards.filter), losses];
   },
 };
 
@@ -128,6 +134,28 @@ function shardTable(isSharded, usageOf) {
     ],
   });
   return shards;
+}
+
+/** @param {Api.Loss[]} losses */
+function lossTable(losses) {
+  /** @type {(title: string, outcome: Api.LossOutcome, tone: Tone) => Column<Api.Loss>} */
+  const column = (title, outcome, tone) => ({
+    title,
+    cell: (loss) => {
+      const names = loss.namespaces.filter((namespace) => namespace.outcome === outcome).map(({ name }) => name);
+      const tags = names.slice(0, NAMES_MAX).map((name) => badge(tone, name));
+      const more = names.length > NAMES_MAX && `and ${count(names.length - NAMES_MAX)} more`;
+      return names.length > 0 ? h("span", "tags", tags, more) : "–";
+    },
+  });
+  /** @type {Column<Api.Loss>[]} */
+  const columns = [
+    { title: "Region", kind: "nowrap", cell: (loss) => stacked(loss.without.join(", "), nodeList(loss.nodes)) },
+    column("Lost", "lost", "bad"),
+    column("Needs recovery", "needs-recovery", "warn"),
+    column("Serves", "serves", "good"),
+  ];
+  return table("Namespaces after the loss of each region", columns, losses);
 }
 
 /**
