@@ -157,7 +157,18 @@ def test_bad_input_creates_nothing(tmp_path: Path, words: str, message: str) -> 
     assert not list(tmp_path.iterdir())
 
 
-def test_a_secure_cluster_has_regions_but_fixed_links() -> None:
+def test_a_secure_cluster_has_links_that_can_be_cut() -> None:
     with cluster("eu,us", "--secure").start(ready=False) as system:
         assert ["n2", "us"] in [line.split()[:2] for line in output(system, "Ctrl-C stops it").splitlines()]
-        assert "--secure" in refusal(system.data, "link cut eu")
+        certs = system.data / "data" / "certs"
+        login = ["--cacert", certs / "ca.crt", "--cert", certs / "client.root.crt", "--key", certs / "client.root.key"]
+
+        def reached(index: int) -> set[int]:
+            command = [BINARY, "status", "--json", "--http", f"https://127.0.0.1:{system.nodes[index].http}", *login]
+            done = subprocess.run(command, capture_output=True, check=False, timeout=proc.DEADLINE_SECONDS)
+            return {node["id"] for node in json.loads(done.stdout or "{}").get("nodes", []) if node["alive"]}
+
+        link(system, "cut us")
+        proc.wait_for("the cut", lambda: (reached(0), reached(1)) == ({1, 3}, {2}), every=0.2)
+        link(system, "heal")
+        proc.wait_for("all links", lambda: reached(0) == reached(1) == {1, 2, 3}, every=0.2)

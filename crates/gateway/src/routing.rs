@@ -24,7 +24,8 @@ pub fn crosses_zones(map: &ClusterMap, from: NodeId, to: NodeId) -> bool {
     from != to && zone(from) != zone(to)
 }
 
-/// How many times a request from `here` crosses between zones: on its way to the leader, and to each follower and site if it writes.
+/// How many times a request from `here` crosses between zones: on its way to the leader, and to the followers of each site if it writes.
+/// What the sites send each other is measured on the links instead.
 #[must_use]
 pub fn zone_crossings(table: &RouteTable, here: NodeId, shard: ShardId, is_write: bool) -> u64 {
     let Some(leader) = table.shards.get(&shard).and_then(|handle| handle.leader()) else { return 0 };
@@ -37,7 +38,7 @@ pub fn zone_crossings(table: &RouteTable, here: NodeId, shard: ShardId, is_write
     let merging = sites.filter(|(site, _)| Some(*site) != own).filter_map(|(site, _)| table.shards_of(site).next());
     let replicas = merging.filter_map(|shard| table.map.shards.get(&shard.id.0)).map(|record| &record.replicas);
     let crossings = |nodes: &Vec<u64>| {
-        1 + nodes.iter().filter(|node| crosses_zones(&table.map, NodeId(nodes[0]), NodeId(**node))).count()
+        nodes.iter().filter(|node| crosses_zones(&table.map, NodeId(nodes[0]), NodeId(**node))).count()
     };
     within + replicas.map(crossings).sum::<usize>() as u64
 }

@@ -35,6 +35,7 @@ mod invariants;
 mod keyspace;
 mod leaving;
 pub mod loss;
+pub mod main_site;
 mod map;
 mod merge;
 mod message;

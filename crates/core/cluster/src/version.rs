@@ -166,6 +166,7 @@ impl ClusterVersion {
             }
             AdminCommand::ClaimMove { .. } => Feature::MoveClaims,
             AdminCommand::Resize { .. } => Feature::Resizes,
+            AdminCommand::Sites { change: crate::SiteChange::Main(_) } => Feature::MainSites,
             AdminCommand::Sites { .. } => Feature::Sites,
             AdminCommand::CreateNamespace { settings, .. } | AdminCommand::SetNamespace { settings, .. }
                 if settings.survival.is_some() =>

@@ -21,7 +21,7 @@ pub struct ShardStats {
     pub shard: u32,
     /// Its namespace.
     pub namespace: String,
-    /// Whether it belongs to a site other than the oldest serving one, and so repeats keys of other shards.
+    /// Whether it belongs to a site other than the main one, and so repeats keys of other shards.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_copy: bool,
     /// The size of its most up-to-date replica. Null if no replica answered.

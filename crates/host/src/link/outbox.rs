@@ -16,7 +16,7 @@
 //! round of messages writes them itself (`send_round`), which is faster than waking the task.
 
 use super::health::{LinkHealth, PeerEvent};
-use super::wire::Wire;
+use super::wire::{SiteBytes, Wire};
 use cluster::directories::Followed;
 use cluster::{Changes, ClientMessage, FilterMessage, ForwardedReply, PeerMessage};
 use command::ChangedKeys;
@@ -112,6 +112,8 @@ pub struct Outbox {
     pub sent_bytes: Arc<AtomicU64>,
     /// Bytes read from it.
     pub received_bytes: AtomicU64,
+    /// The part of the written bytes that sites exchange.
+    pub site_bytes: Arc<SiteBytes>,
 }
 
 #[derive(Debug, Default)]
@@ -187,8 +189,8 @@ fn release(mut queue: MutexGuard<'_, Queue>) {
 impl Outbox {
     fn new(limit: usize, memory: &Arc<MemoryBudget>) -> Outbox {
         let queue = Mutex::new(Queue { memory: Some(memory.reserve(0)), ..Queue::default() });
-        let (sent_bytes, received_bytes) = Default::default();
-        Outbox { queue, limit, dropped: AtomicU64::new(0), health: LinkHealth::default(), sent_bytes, received_bytes }
+        let (dropped, health, sent_bytes, received_bytes, site_bytes) = Default::default();
+        Outbox { queue, limit, dropped, health, sent_bytes, received_bytes, site_bytes }
     }
 
     /// Queues messages, in order within each lane. Returns the IDs of the forwarded requests that did not fit.

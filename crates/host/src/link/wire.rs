@@ -12,12 +12,15 @@ use super::LinkError;
 use super::outbox::{is_control, size};
 use crate::clock;
 use crate::net::SharedStream;
-use cluster::{ForwardedReply, PeerMessage};
+use cluster::{Control, ForwardedReply, PeerMessage, Work};
 use command::Fault;
+use parking_lot::Mutex;
 use protocol::peer::{Link, OLD_MAX_BODY_BYTES, encode_bundle, encode_for, encode_fragment, takes_bundles};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
+use stdx::ShardId;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 
 /// A link whose write makes no progress for this long is reconnected. Elections do not depend on this timeout.
@@ -41,6 +44,12 @@ const SHORT_BYTES_MAX: usize = 2 * 1024;
 /// An allowance for the fields around a forwarded reply.
 const REPLY_HEADER_BYTES: usize = 1024;
 
+/// The frame that acknowledges a message between sites. It names no shard, so it is counted with the message.
+const ACKNOWLEDGEMENT_BYTES: usize = 24;
+
+/// By the shard that they go to, the encoded bytes of the messages between sites that metering has not taken yet.
+pub type SiteBytes = Mutex<BTreeMap<ShardId, u64>>;
+
 /// A connection to a peer, with the bytes that have yet to be written.
 #[derive(Debug)]
 pub struct Wire {
@@ -55,6 +64,8 @@ pub struct Wire {
     pub link: Link,
     /// Counts the bytes that have been written.
     pub sent_bytes: Arc<AtomicU64>,
+    /// Counts the part of them that sites exchange.
+    pub site_bytes: Arc<SiteBytes>,
     buffer: Vec<u8>,
     /// The bytes of `buffer` that have been written.
     taken: usize,
@@ -72,6 +83,7 @@ impl Wire {
             takes_fragments: false,
             link,
             sent_bytes: Arc::default(),
+            site_bytes: Arc::default(),
             buffer: Vec::new(),
             taken: 0,
             fragmented: Vec::new(),
@@ -112,12 +124,17 @@ impl Wire {
     fn encode_alone(&mut self, message: &PeerMessage) {
         let substitute = if self.takes_large_frames { None } else { for_old_release(message) };
         let message = substitute.as_ref().unwrap_or(message);
+        let before = self.buffer.len() + self.fragmented.len();
         let is_large = || self.takes_fragments && size(message) >= FRAGMENTED_BYTES_MIN;
         if (self.is_fragmenting() || is_large()) && !is_control(message) {
             // Each fragment is compressed by itself.
             encode(message, self.version, Link::Fast, &mut self.fragmented);
         } else {
             encode(message, self.version, self.link, &mut self.buffer);
+        }
+        if let Some(shard) = site_shard(message) {
+            let bytes = self.buffer.len() + self.fragmented.len() - before + ACKNOWLEDGEMENT_BYTES;
+            *self.site_bytes.lock().entry(shard).or_default() += bytes as u64;
         }
     }
 
@@ -201,6 +218,13 @@ fn for_old_release(message: &PeerMessage) -> Option<PeerMessage> {
 fn is_short(message: &PeerMessage) -> bool {
     matches!(message, PeerMessage::Raft { .. } | PeerMessage::Forward { .. } | PeerMessage::ForwardReply { .. })
         && size(message) <= SHORT_BYTES_MAX
+        && site_shard(message).is_none()
+}
+
+/// The receiver of a message between sites. Such a message is never bundled, so that its size is known.
+fn site_shard(message: &PeerMessage) -> Option<ShardId> {
+    let PeerMessage::Forward { request, .. } = message else { return None };
+    matches!(request.work, Work::Control(Control::Site(_))).then_some(request.shard)
 }
 
 /// Appends an encoded message. A reply that is too large for a frame becomes an error, so that its waiter gets an

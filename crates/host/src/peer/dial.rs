@@ -205,6 +205,7 @@ async fn carry(
     wire.takes_large_frames = cluster_version_max.allows(Feature::LargeFrames);
     wire.takes_fragments = cluster_version_max.allows(Feature::Fragments);
     wire.sent_bytes = outbox.sent_bytes.clone();
+    wire.site_bytes = outbox.site_bytes.clone();
     wire.write(first.as_slice());
     if let Err(error) = wire.flush().await {
         return error;

@@ -7,6 +7,7 @@
 //! | An admin command that commits in the system shard | [`AuditLog::record_change`] around the code that submits it |
 //! | Any other admin command | [`AuditLog::begin_command`] before it runs, or [`AuditLog::record_start`] within `record_change` |
 
+use super::Membership;
 use crate::mailbox::Answer;
 use crate::{Node, clock};
 use audit::{Actor, Category, Cursor, Event, Message, Outcome, Page, SEED_BYTES, Seed, Ticket};
@@ -20,13 +21,15 @@ use parking_lot::Mutex;
 use std::cell::RefCell;
 use std::sync::Arc;
 use std::time::Duration;
-use stdx::ShardId;
+use stdx::{NodeId, ShardId};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 /// How long events are collected into a batch, unless a command waits for one of them.
 const BATCH_INTERVAL: Duration = Duration::from_millis(50);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+/// A node counts as away after this long, so that one that has just started does not take itself for cut off.
+const AWAY_AFTER: Duration = Duration::from_secs(1);
 /// How long a shutdown waits for its last events.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often a node with `audit.enabled = true` checks that the cluster's policy agrees.
@@ -53,6 +56,7 @@ struct Change {
 pub struct AuditLog {
     auditor: Arc<Auditor>,
     shared: Arc<Shared>,
+    membership: Arc<Membership>,
     request_timeout: Duration,
     /// Asks for a batch to be sent at once.
     hurry: Notify,
@@ -113,8 +117,20 @@ fn is_plain_word(text: &str) -> bool {
 }
 
 impl AuditLog {
-    pub(super) fn new(auditor: Arc<Auditor>, shared: Arc<Shared>, request_timeout: Duration) -> AuditLog {
-        AuditLog { auditor, shared, request_timeout, hurry: Notify::new(), attempts: watch::Sender::default() }
+    pub(super) fn new(
+        auditor: Arc<Auditor>,
+        shared: Arc<Shared>,
+        membership: Arc<Membership>,
+        request_timeout: Duration,
+    ) -> AuditLog {
+        AuditLog {
+            auditor,
+            shared,
+            membership,
+            request_timeout,
+            hurry: Notify::new(),
+            attempts: watch::Sender::default(),
+        }
     }
 
     /// Records an event if the audit log is on. It does not wait. Logins and refusals are rate limited.
@@ -163,21 +179,35 @@ impl AuditLog {
         PendingEvent(Some((auditor.clone(), auditor.stamp(event, clock::wall()))))
     }
 
-    /// Waits until an event is committed, an attempt to write has failed, or a request would time out.
+    /// Waits until an event is committed, an attempt to write has failed, the system shard is cut off, or a request would time out.
     pub async fn wait_until_written(&self, ticket: Option<Ticket>) {
         let (Some(ticket), auditor) = (ticket, &self.auditor) else { return };
         let mut attempts = self.attempts.subscribe();
         self.hurry.notify_one();
         // An earlier failure does not count: a leader may have been elected since.
         let settled = async {
-            while !auditor.recorder().is_written(ticket) {
-                if attempts.changed().await.is_err() || auditor.is_stalled() {
+            while !auditor.recorder().is_written(ticket) && !self.is_cut_off() {
+                let attempt = timeout(RETRY_INTERVAL, attempts.changed()).await;
+                if attempt.is_ok_and(|ended| ended.is_err() || auditor.is_stalled()) {
                     break;
                 }
             }
         };
         // The caller checks whether the event was written.
         let _ = timeout(self.request_timeout, settled).await;
+    }
+
+    /// Whether no write can succeed, because neither this node nor any that it hears reaches a majority of the system shard.
+    /// A missing leader is not enough: an election is worth the wait.
+    fn is_cut_off(&self) -> bool {
+        let (table, now) = (self.shared.table(), clock::now());
+        let is_away = |id: &&u64| {
+            let health = self.membership.health(NodeId(**id), now);
+            health.silent.is_some_and(|unheard_for| unheard_for >= AWAY_AFTER) && health.reached_by.is_empty()
+        };
+        let lacks_majority = |ids: &[u64]| 2 * ids.iter().filter(is_away).count() >= ids.len();
+        let system = table.map.shards.get(&ShardId::SYSTEM.0);
+        system.is_some_and(|shard| lacks_majority(&shard.replicas) && lacks_majority(&shard.from))
     }
 
     /// Runs `work`, whose calls of [`Node::call_system`] commit `event` together with their effects. If the system shard has recorded

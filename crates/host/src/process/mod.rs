@@ -90,7 +90,7 @@ pub struct Node {
     /// Links to the other nodes.
     pub peers: Arc<Peers>,
     /// Liveness of the other nodes, and the adoption of cluster maps.
-    pub membership: Membership,
+    pub membership: Arc<Membership>,
     /// Calls between nodes, and their handlers.
     pub calls: Arc<Calls>,
     /// What Redis clients of one node ask of all nodes.
@@ -139,12 +139,12 @@ impl Node {
             executions: Arc::new(tenants::Executions::new(shared.clone(), gateway.clone(), peers.clone())),
             usage: Arc::default(),
         };
+        let membership = Arc::new(Membership::new(&config, &shared, &gateway));
         let node = Node {
             id: config.node,
-            membership: Membership::new(&config, &shared, &gateway),
             routing: requests::Routing::new(&config, &shared),
             replicas: replicas::Replicas::new(shared.clone(), store.clone(), directory_status),
-            audit: AuditLog::new(gateway.audit.clone(), shared.clone(), config.timeouts.request),
+            audit: AuditLog::new(gateway.audit.clone(), shared.clone(), membership.clone(), config.timeouts.request),
             users: users::KnownUsers::new(gateway.clone()),
             calls: Arc::new(Calls::new(shared.clone(), gateway.clone(), peers.clone(), config.raft.election_timeout)),
             relay: relay::Relay::new(shared.clone(), gateway.clone(), peers.clone(), config.raft.lease_reads),
@@ -158,6 +158,7 @@ impl Node {
             shared,
             gateway,
             admission,
+            membership,
             workers,
             store,
             peers,

@@ -7,7 +7,7 @@ use axum::Extension;
 use axum::extract::State;
 use axum::http::{StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
-use cluster::ClusterMap;
+use cluster::{ClusterMap, Eligibility, ShardRecord};
 use config::spelling::resembles;
 use host::Node;
 use host::admin::access::Caller;
@@ -57,8 +57,20 @@ fn of_namespace(node: &Node, name: &str) -> Vec<String> {
     } else if shards.is_empty() {
         reasons.push(format!("there is no namespace '{name}'"));
     }
-    reasons.extend(shards.iter().filter_map(|shard| Some(format!("{} {}", shard.id, obstacle(node, &table, shard)?))));
+    for shard in shards {
+        let why = obstacle(node, &table, shard).or_else(|| full_site(node, &table, shard));
+        reasons.extend(why.map(|why| format!("{} {why}", shard.id)));
+    }
     reasons
+}
+
+/// A site without disk space neither takes writes nor merges those of other sites, so its clients should use another.
+/// A strong namespace stays ready: its reads are current, and clients must reach it to delete keys.
+fn full_site(node: &Node, table: &RouteTable, shard: &ShardHandle) -> Option<&'static str> {
+    let record = table.map.shards.get(&shard.id.0).filter(|record| table.map.sites(record.namespace).is_some())?;
+    let is_full = |id: u64| node.membership.health(NodeId(id), host::clock::now()).eligibility.0 == Eligibility::Full;
+    let has_space = |id: u64| reaches(node, NodeId(id)) && !is_full(id);
+    (!has_majority(record, has_space)).then_some("has no majority with free disk space")
 }
 
 /// Whether a standby follows the namespace. The wider scopes ignore this: the follower and rolling restarts need ready nodes.
@@ -70,11 +82,19 @@ fn is_followed(map: &ClusterMap, name: &str) -> bool {
 
 /// Why a write through this node would fail. An idle leader does not notice the loss of its majority, so replicas are counted too.
 fn obstacle(node: &Node, table: &RouteTable, shard: &ShardHandle) -> Option<&'static str> {
-    let reaches = |id: NodeId| id == node.id || node.membership.alive(id);
-    let is_majority = |ids: &[u64]| 2 * ids.iter().filter(|id| reaches(NodeId(**id))).count() > ids.len();
     let record = table.map.shards.get(&shard.id.0);
-    if !record.is_some_and(|record| is_majority(&record.replicas) || is_majority(&record.from)) {
+    if !record.is_some_and(|record| has_majority(record, |id| reaches(node, NodeId(id)))) {
         return Some("has no reachable majority");
     }
-    (!shard.leader().is_some_and(reaches)).then_some("has no reachable leader")
+    (!shard.leader().is_some_and(|id| reaches(node, id))).then_some("has no reachable leader")
+}
+
+fn reaches(node: &Node, id: NodeId) -> bool {
+    id == node.id || node.membership.alive(id)
+}
+
+/// During a move, a majority of the old or of the new replicas is enough.
+fn has_majority(shard: &ShardRecord, counts: impl Fn(u64) -> bool) -> bool {
+    let is_majority = |ids: &[u64]| 2 * ids.iter().filter(|id| counts(**id)).count() > ids.len();
+    is_majority(&shard.replicas) || is_majority(&shard.from)
 }

@@ -3,11 +3,13 @@
 
 use crate::client::Client;
 use crate::connection::words;
+use crate::item::{Content, Item};
 use crate::load::DATABASES;
 use crate::origin::masters;
 use crate::report::Reason;
-use crate::{Address, Control, Error, Options, int};
+use crate::{Address, Control, Error, Options, int, merging, now_ms};
 use command::Reply;
+use state::rdb;
 
 /// The target of an import from Redis.
 pub struct Destination {
@@ -16,10 +18,12 @@ pub struct Destination {
     addresses: Vec<Address>,
     /// The databases of its plain port.
     databases: u32,
+    /// In a dry run: whether it is an available namespace.
+    has_sites: bool,
 }
 
 impl Destination {
-    /// Queries the target. A dry run does not, and assumes the plain port with the default number of databases.
+    /// Queries the target. A dry run asks only whether it has sites, and assumes the plain port with the default number of databases.
     ///
     /// # Errors
     /// The target is unavailable, or refuses the login.
@@ -34,7 +38,21 @@ impl Destination {
                 databases = count_databases(&mut client, databases)?;
             }
         }
-        Ok(Destination { leaders, addresses: options.target.clone(), databases })
+        let has_sites = options.dry_run && has_sites(&options.target, control);
+        Ok(Destination { leaders, addresses: options.target.clone(), databases, has_sites })
+    }
+
+    /// In a dry run: why the target would refuse an item, if it would.
+    pub fn predict_refusal(&self, item: &Item) -> Option<Reason> {
+        match &item.content {
+            Content::Whole(payload, expire_ms) => match rdb::decode(payload) {
+                Err(malformed) => Some(malformed.into()),
+                Ok(value) if self.has_sites && expire_ms.is_none_or(|at| at > now_ms()) => merging::refusal(&value),
+                Ok(_) => None,
+            },
+            Content::Part(value, _) if self.has_sites => merging::refusal(value),
+            _ => None,
+        }
     }
 
     /// Why the target cannot take the keys of a database, if it cannot.
@@ -69,6 +87,23 @@ impl Destination {
         }
         Ok(())
     }
+}
+
+/// Whether the target is an available namespace. A dry run needs no cluster, so each node is asked once, and a failure is only a remark.
+fn has_sites(target: &[Address], control: &Control) -> bool {
+    let (mut client, mut failure) = (Client::new(target, 0, control), None);
+    for _ in target {
+        match client.attempt(0, &[words("POLDER SITE")]).as_deref() {
+            Ok([Reply::Error(why)]) => failure = Some(why.to_string()),
+            Ok(replies) => return matches!(replies, [Reply::Bulk(_)]),
+            Err(error) => failure = Some(error.to_string()),
+        }
+    }
+    if let Some(why) = failure {
+        control
+            .remark(format!("the target did not say whether it has sites, so what cannot merge is not listed: {why}"));
+    }
+    false
 }
 
 /// The target's setting `databases`, or `default` if the user may not read it.

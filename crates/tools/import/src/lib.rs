@@ -39,6 +39,7 @@ mod lanes;
 mod live;
 mod load;
 mod mend;
+mod merging;
 mod origin;
 mod pages;
 mod report;
@@ -66,7 +67,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 /// How to import.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Nodes of the target, any of which serves.
+    /// Nodes of the target, any of which serves. A dry run may have none.
     pub target: Vec<Address>,
     /// The number of parallel connections.
     pub connections: usize,

@@ -379,7 +379,7 @@ impl Take for Copier<'_, '_> {
     }
 
     fn take(&mut self, items: Vec<Item>) -> Result<(), Error> {
-        write(self.target, &items, self.is_update, self.live.options, self.live.control)
+        write(self.target, &items, self.is_update, &self.live.destination, self.live.options, self.live.control)
     }
 }
 

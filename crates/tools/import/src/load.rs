@@ -10,7 +10,6 @@ use crate::lanes::Lanes;
 use crate::source::Source;
 use crate::target::Target;
 use crate::{Control, Error, Options, Report, database, functions, now_ms};
-use state::rdb;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -75,7 +74,8 @@ fn load_redis(source: &Source, checkpoints: &Checkpoints, options: &Options, con
     let work = |lane: usize, lanes: &Lanes<Batch>| {
         let mut target = Target::new(Client::new(&options.target, lane, control));
         let mut execute = |batch: Batch| {
-            write(&mut target, &batch.items, false, options, control).map(|()| control.advance(batch.progress))
+            write(&mut target, &batch.items, false, &destination, options, control)
+                .map(|()| control.advance(batch.progress))
         };
         while lanes.next(lane, &mut execute)? {}
         Ok(())
@@ -99,6 +99,7 @@ pub fn write(
     target: &mut Target<'_>,
     items: &[Item],
     is_update: bool,
+    destination: &Destination,
     options: &Options,
     control: &Control,
 ) -> Result<(), Error> {
@@ -106,11 +107,7 @@ pub fn write(
     let written_before = target.written;
     items.iter().for_each(|item| control.remark_on(item));
     control.refuse(if options.dry_run {
-        let reasons = items.iter().filter_map(|item| match &item.content {
-            Content::Whole(payload, _) => Some((item.db, item.key.clone(), rdb::decode(payload).err()?.into())),
-            _ => None,
-        });
-        reasons.collect()
+        items.iter().filter_map(|item| Some((item.db, item.key.clone(), destination.predict_refusal(item)?))).collect()
     } else {
         control.pace(bytes)?;
         target.put(items)?

@@ -45,6 +45,12 @@ pub enum Reason {
     /// A part that has to be written at once is too large.
     #[error("more than 64 MiB of it would have to be written at once")]
     TooLarge,
+    /// The target has sites, which cannot merge its type.
+    #[error("an available namespace holds no lists, streams or fields with a TTL")]
+    UnmergeableType,
+    /// The target has sites, which cannot merge so large an element.
+    #[error("an available namespace holds values, fields and members of at most 8 MiB")]
+    UnmergeableSize,
     /// Its bytes make no value.
     #[error("its value is malformed")]
     Malformed,

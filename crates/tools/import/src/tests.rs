@@ -233,7 +233,8 @@ fn keys_of_further_databases_are_named_and_the_others_are_moved() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("dump.rdb");
     fs::write(&path, b"REDIS0003\xfe\x10\x00\x01a\x01b\xfe\x00\x00\x01c\x01d\xff").unwrap();
-    let options = Options { dry_run: true, ..options(Address::parse("nobody:1").unwrap(), &folder) };
+    let options =
+        Options { dry_run: true, target: Vec::new(), ..options(Address::parse("nobody:1").unwrap(), &folder) };
     let report = load(&path, &options, &Control::new(None)).unwrap();
     assert_eq!(report.keys, 1);
     assert_eq!(report.not_moved[&Reason::Database.to_string()].named, ["16: a"]);

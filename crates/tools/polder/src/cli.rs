@@ -289,6 +289,9 @@ pub struct TopArgs {
     pub connection: ConnectionArgs,
 }
 
+/// The target of an import without `--to`.
+pub const IMPORT_TARGET_DEFAULT: &str = "127.0.0.1";
+
 #[derive(Args, Debug)]
 pub struct ImportArgs {
     /// redis://user:password@host:port/db, of which only the host is needed, or rediss:// for TLS; or the path of an RDB file, an AOF, an appendonlydir
@@ -298,7 +301,7 @@ pub struct ImportArgs {
     pub source: String,
     /// Nodes of the cluster, as host:port or URL, separated by commas; one is enough. For a snapshot of an etcd: with their etcd
     /// port. The port is 6379 by default, and from Consul 8500
-    #[arg(long, value_name = "ADDR", value_delimiter = ',', default_value = "127.0.0.1")]
+    #[arg(long, value_name = "ADDR", value_delimiter = ',', default_value = IMPORT_TARGET_DEFAULT)]
     pub to: Vec<String>,
     /// The namespace to import into; without it, the one that the port and the login select
     #[arg(long, value_name = "NAME")]

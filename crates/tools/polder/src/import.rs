@@ -36,6 +36,10 @@ pub fn run(args: &ImportArgs) -> Result<ExitCode, Failure> {
         check_namespace_flag(Some(namespace))?;
         target = target.iter().map(|node| node.in_namespace(namespace)).collect();
     }
+    // A dry run asks only a target that the user has chosen.
+    if args.dry_run && is_target_implied(args) {
+        target.clear();
+    }
     if let Some(source) = source.as_ref().filter(|_| !args.dry_run)
         && target.iter().any(|target| is_same_server(source, target))
     {
@@ -124,6 +128,11 @@ fn live_source(args: &ImportArgs) -> Result<Option<Address>, String> {
     }
 }
 
+/// Whether neither `--to` nor `--namespace` says where the keys go.
+fn is_target_implied(args: &ImportArgs) -> bool {
+    args.namespace.is_none() && args.to == [crate::cli::IMPORT_TARGET_DEFAULT]
+}
+
 /// The nodes of the target, with their login. `port` is that of an address without one.
 fn target(args: &ImportArgs, port: u16) -> Result<Vec<Address>, Failure> {
     let ImportSecurityArgs { profile, cacert, cert, key, password_file, .. } = &args.security;
@@ -155,7 +164,7 @@ fn target(args: &ImportArgs, port: u16) -> Result<Vec<Address>, Failure> {
 fn fitting_profile(args: &ImportArgs) -> Result<Option<ConnectionSettings>, Failure> {
     let ImportSecurityArgs { cacert, cert, password_file, .. } = &args.security;
     let has_flags = cacert.is_some() || cert.is_some() || password_file.is_some();
-    if args.dry_run || has_flags || args.to.iter().any(|text| text.contains(['/', '@'])) {
+    if (args.dry_run && is_target_implied(args)) || has_flags || args.to.iter().any(|text| text.contains(['/', '@'])) {
         return Ok(None);
     }
     let nodes: Vec<Address> = args.to.iter().filter_map(|text| redis_address(text).ok()).collect();

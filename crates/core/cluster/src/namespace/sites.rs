@@ -28,6 +28,9 @@ pub struct Sites {
     pub allows_conditions: bool,
     /// By ID.
     pub members: BTreeMap<NamespaceId, Site>,
+    /// The site that has replaced an unreachable main site. It counts only while it serves. Needs `Feature::MainSites`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub main: Option<NamespaceId>,
 }
 
 /// One site.
@@ -80,6 +83,8 @@ pub enum SiteChange {
     Done(u32, SiteState),
     /// From a shard's leader: under this version of the list, another site had seen state that the shard lacks.
     RolledBack(u32, u32),
+    /// From the planner: this site becomes the main one. Needs `Feature::MainSites`.
+    Main(NamespaceId),
 }
 
 impl Site {
@@ -97,7 +102,8 @@ impl Site {
 impl Sites {
     /// A list with one serving site.
     pub(crate) fn of(id: NamespaceId, name: &str, allows_conditions: bool) -> Sites {
-        Sites { version: 0, allows_conditions, members: BTreeMap::from([(id, Site::new(name, SiteState::Serving))]) }
+        let members = BTreeMap::from([(id, Site::new(name, SiteState::Serving))]);
+        Sites { version: 0, allows_conditions, members, main: None }
     }
 
     /// The sites that exchange changes, oldest first.
@@ -155,10 +161,12 @@ impl ClusterMap {
         self.sites(id)?.members.get(&id)
     }
 
-    /// The copy that stands for a namespace, as in backups: its oldest serving site, or else the namespace itself.
+    /// The copy that stands for a namespace, as in backups: its main site, or else the namespace itself. The main site is the
+    /// oldest serving one, unless [`crate::main_site`] has chosen another.
     #[must_use]
     pub fn main_copy(&self, id: NamespaceId) -> NamespaceId {
-        self.sites(id).and_then(|sites| sites.serving().next()).map_or(id, |(site, _)| site)
+        let main = self.sites(id).and_then(|sites| sites.serving().min_by_key(|(site, _)| Some(*site) != sites.main));
+        main.map_or(id, |(site, _)| site)
     }
 
     /// Whether a node is in another serving site than this one, so that its clients use that.
@@ -270,6 +278,12 @@ impl ClusterMap {
                 {
                     self.replace_site(id);
                 }
+            }
+            SiteChange::Main(id) => {
+                if self.site(*id).is_none_or(|site| site.state != SiteState::Serving) {
+                    return refuse(format!("site {id} does not serve"));
+                }
+                sites_mut(&mut self.namespaces, *id).main = Some(*id);
             }
         }
         Ok(())

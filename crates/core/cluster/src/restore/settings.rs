@@ -66,6 +66,7 @@ impl NamespacePlan {
     }
 
     /// Chooses the sites of a restored namespace: those that it has, or for a new one those of the backup that this cluster can hold.
+    /// The plan's first site is the one that is loaded, if it is among them.
     pub(super) fn fit_sites(
         &self,
         id: NamespaceId,
@@ -84,6 +85,10 @@ impl NamespacePlan {
             return Err(Refusal::Sites(
                 "a site of a `single` namespace has one shard, and the backup has several".to_owned(),
             ));
+        }
+        if let Some(first) = self.settings.sites.iter().flatten().next().filter(|_| version.allows(Feature::MainSites))
+        {
+            names.sort_by_key(|name| name != first);
         }
         let mut note = |why: &Refusal| notes.push(format!("namespace {}: a site is left out: {why}", self.name));
         names.retain(|name| topology.check_place(id, name).inspect_err(&mut note).is_ok());

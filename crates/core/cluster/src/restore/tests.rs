@@ -173,3 +173,21 @@ fn privacy_rules_come_with_a_namespace_and_go_with_an_abort() {
     assert_eq!(have_rules(&after(&hidden, publish(&hidden, id))), [true, true]);
     assert_eq!(have_rules(&after(&hidden, RestoreChange::Abort(id).into())), [false, false]);
 }
+
+#[test]
+fn the_first_site_of_the_plan_is_loaded_and_the_others_join() {
+    let with_sites = |sites: [&str; 2]| {
+        let sites = Some(sites.map(String::from).into());
+        let settings = NamespaceSettings { replicas: Some(1), sites, ..NamespaceSettings::default() };
+        NamespacePlan { settings, ..namespace("carts", Layout::Colocated, &[0]) }
+    };
+    let mut map = ClusterMap { cluster_version: ClusterVersion::LATEST, ..map(&["a", "b", "c"]) };
+    for (planned, node, sites) in
+        [(["a", "b"], 1, ["a", "b"]), (["b", "a"], 2, ["b", "a"]), (["c", "a"], 2, ["b", "a"])]
+    {
+        let (hidden, id) = begun(&map, vec![with_sites(planned)]);
+        assert!(hidden.restore_shards(id).map(|(_, shard)| &shard.replicas[..]).eq([&[node][..]]), "{planned:?}");
+        map = after(&hidden, publish(&hidden, id));
+        assert_eq!(map.sites(map.namespace("carts").unwrap().0).unwrap().names(), sites);
+    }
+}

@@ -106,6 +106,8 @@ impl Feature {
     pub const Lineage: Feature = Feature::Version26;
     /// The system shard spans regions, and namespaces have survival goals. An earlier release would undo that placement.
     pub const RegionalPlacement: Feature = Feature::Version26;
+    /// Backups and restores use another site while the oldest is unreachable.
+    pub const MainSites: Feature = Feature::Version26;
     /// Join tokens that replace a member.
     pub const ReplacementTokens: Feature = Feature::Version26;
     /// A recovery makes a leaving site serve again. An earlier release would end its next removal before it has passed on its writes.

@@ -61,7 +61,7 @@ pub struct NamespaceCost {
 /// One user in one namespace.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct CostLine {
-    /// The user. Empty for the namespace's storage.
+    /// The user. Empty for the namespace's storage, and the traffic between its sites.
     pub user: String,
     /// What was used.
     pub usage: Usage,

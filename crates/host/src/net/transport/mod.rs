@@ -35,6 +35,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
+use stdx::NodeId;
 use tls::{Credentials, Files, Service};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
@@ -54,6 +55,7 @@ const SESSION_BYTES: usize = 16 * 1024;
 pub struct Transport(Option<Arc<Secure>>);
 
 struct Secure {
+    node: NodeId,
     settings: TlsSettings,
     files: Files,
     /// The addresses that the certificate has to cover.
@@ -109,6 +111,7 @@ impl Transport {
         let credentials = credentials.with_clock(tls::Clock(clock::for_certificates));
         let client_handshakes = (config.limits.max_clients / 4).clamp(32, CLIENT_HANDSHAKES_MAX);
         let secure = Arc::new(Secure {
+            node: config.node,
             settings: config.tls.clone(),
             files,
             announced: config.advertise.clone(),
@@ -144,7 +147,9 @@ impl Transport {
         let loaded = secure.loaded();
         let config = loaded.credentials.dialler().ok_or_else(|| io::Error::other("tls.ca is not set"))?;
         let name = tls::server_name(endpoint.rsplit_once(':').map_or(endpoint, |(host, _)| host))?;
-        let handshake = tokio::time::timeout(limit, TlsConnector::from(config).connect(name, socket)).await;
+        let label = Vec::from_iter(remote.ip().is_loopback().then(|| protocol::peer::dialler_label(secure.node)));
+        let connect = TlsConnector::from(config).with_alpn(label).connect(name, socket);
+        let handshake = tokio::time::timeout(limit, connect).await;
         let timed_out = |_| io::Error::new(io::ErrorKind::TimedOut, "connected, but the TLS handshake timed out");
         let (socket, connection) = handshake.map_err(timed_out)?.map_err(explain_dial)?.into_inner();
         secure.stream(socket, remote, connection.into(), loaded.generation)

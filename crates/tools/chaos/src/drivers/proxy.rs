@@ -1,11 +1,11 @@
 //! Network partitions and delays without root. Each node announces a proxy as its peer address, and the first frame of a connection tells the proxy
-//! which node dialled it.
+//! which node dialled it. With TLS, a label in the handshake does.
 //!
 //! A partition stalls bytes and closes nothing, as dropped packets do. When it heals, the stalled bytes arrive late.
 
 use crate::client::lock;
 use bytes::BytesMut;
-use protocol::peer::Hello;
+use protocol::peer::{Hello, labelled_dialler};
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -18,6 +18,11 @@ const READ_BYTES: usize = 64 * 1024;
 const IN_FLIGHT_MAX: usize = 4096;
 /// How often a connection that was opened across a cut is checked for having been given up.
 const HANG_UP_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The first byte of a TLS handshake.
+const TLS_HANDSHAKE: u8 = 0x16;
+/// Stands for a dialler without a label. No node has this ID, so its routes are never impaired.
+const UNLABELLED: u64 = 0;
 
 /// The IDs of the sending and the receiving node.
 type Route = (u64, u64);
@@ -50,7 +55,7 @@ impl State {
     }
 }
 
-/// The proxies of one cluster, whose peers must not use TLS. Their threads end with the process.
+/// The proxies of one cluster, whose peers may use TLS only on loopback. Their threads end with the process.
 #[derive(Clone, Debug, Default)]
 pub struct Network(Arc<(Mutex<State>, Condvar)>);
 
@@ -169,12 +174,24 @@ impl Network {
 fn read_hello(stream: &mut TcpStream) -> io::Result<(u64, Vec<u8>)> {
     let (mut bytes, mut chunk) = (Vec::new(), [0; 4096]);
     loop {
-        if let Some(hello) = Hello::decode(&mut BytesMut::from(&bytes[..])).map_err(io::Error::other)? {
-            return Ok((hello.node.0, bytes));
+        if let Some(node) = dialler_of(&bytes)? {
+            return Ok((node, bytes));
         }
         match stream.read(&mut chunk)? {
             0 => return Err(io::ErrorKind::UnexpectedEof.into()),
             count => bytes.extend_from_slice(&chunk[..count]),
         }
+    }
+}
+
+/// The node that has sent these first bytes; `None` if more are needed.
+fn dialler_of(bytes: &[u8]) -> io::Result<Option<u64>> {
+    match bytes {
+        [TLS_HANDSHAKE, _, _, high, low, rest @ ..] => {
+            let record = rest.get(..usize::from(u16::from_be_bytes([*high, *low])));
+            Ok(record.map(|record| labelled_dialler(record).map_or(UNLABELLED, |node| node.0)))
+        }
+        [TLS_HANDSHAKE, ..] => Ok(None),
+        _ => Ok(Hello::decode(&mut BytesMut::from(bytes)).map_err(io::Error::other)?.map(|hello| hello.node.0)),
     }
 }

@@ -39,8 +39,7 @@ fn regions(dir: &Path) -> Result<Vec<String>, Failure> {
     let shown = dir.display().to_string();
     let what = match read_marker(dir, &shown)? {
         Some(marker) if marker.has_proxies() => return Ok(marker.regions),
-        Some(marker) if marker.regions.len() < 2 => "holds a cluster with fewer than two regions",
-        Some(_) => "holds a cluster with --secure, whose links cannot be changed: TLS hides which node is sending",
+        Some(_) => "holds a cluster with fewer than two regions",
         None => "holds no development cluster",
     };
     let start = format!("{} dev --regions eu,us,ap --data-dir DIR", program());

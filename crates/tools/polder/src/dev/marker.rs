@@ -55,9 +55,9 @@ impl Marker {
         self.format == MARKER_FORMAT_SECURE
     }
 
-    /// Whether peer traffic goes through proxies. They tell nodes apart by their handshake, which TLS would hide.
+    /// Whether peer traffic goes through proxies.
     pub fn has_proxies(&self) -> bool {
-        self.regions.len() > 1 && !self.is_secure()
+        self.regions.len() > 1
     }
 
     /// Checks the flags against the existing cluster. They may add nodes, but not change its ports, shards or regions.

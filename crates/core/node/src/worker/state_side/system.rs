@@ -227,7 +227,8 @@ impl SystemShard {
         let view = self.view(&known, presence, cx.now);
         let anew = if steady >= self.bootstrap_timeout { bootstrap_again(&known) } else { Vec::new() };
         let (in_force, wall) = (cx.handle().map(), cx.wall);
-        for step in plan(&known, &view, &self.rules).into_iter().chain(anew) {
+        let main_sites = cluster::main_site::plan(&known, &view.silent, &self.rules);
+        for step in plan(&known, &view, &self.rules).into_iter().chain(anew).chain(main_sites) {
             let mut changes = false;
             proposer.amend_map(cx, |stored| {
                 let after = step.carry_out(stored, in_force.as_deref(), wall);

@@ -5,7 +5,7 @@ use crate::catalog::{
     Chunk, Cut, CutShard, EMPTY_INDEX, Full, GAP_MS, LogObject, Object, Position, Round, Summary, Track,
 };
 use crate::task::Place;
-use cluster::{BackupSpec, ClusterMap};
+use cluster::{BackupSpec, ClusterMap, SiteState};
 use std::collections::{BTreeMap, VecDeque};
 use stdx::{Mono, ShardId};
 
@@ -48,20 +48,38 @@ impl Ledger {
         Ledger { place, summary, tracks, chunks, logs, pending, map_version: None, complete_at: None }
     }
 
-    /// Tracks the shards of a map. A new shard needs no chunks, because its whole log is archived. Returns a shard whose history a
-    /// recovery has rewritten.
-    pub fn follow(&mut self, spec: &BackupSpec, map: &ClusterMap) -> Option<u32> {
+    /// Tracks the shards of a map. A new shard needs no chunks, because its whole log is archived. Returns why the timeline
+    /// cannot go on, if it cannot.
+    pub fn follow(&mut self, spec: &BackupSpec, map: &ClusterMap) -> Option<String> {
         self.summary.follow_rules(map, self.place.round);
         self.tracks.retain(|shard, _| !map.is_gone(ShardId(*shard)));
-        let mut rewritten = None;
+        let mut gap = self.follow_sites(map);
         for (shard, record) in map.shards.iter().filter(|(_, record)| spec.copies(map, record.namespace)) {
             let archived = Some(Position { index: EMPTY_INDEX, term: 0 });
             let new = Track { archived, recovered: record.recovered, ..Track::default() };
             if self.tracks.entry(*shard).or_insert(new).recovered < record.recovered {
-                rewritten = Some(*shard);
+                gap = Some(format!("shard {shard} was recovered from one replica"));
             }
         }
-        rewritten
+        gap
+    }
+
+    /// Keeps a full backup from waiting for a site that is not the main one. If that site still serves, it may become the main one
+    /// again, and one timeline cannot hold a shard twice. Then this returns why the timeline ends.
+    fn follow_sites(&mut self, map: &ClusterMap) -> Option<String> {
+        let mut gap = None;
+        self.tracks.retain(|shard, track| {
+            let Some(id) = map.namespace_of(ShardId(*shard)).filter(|id| map.main_copy(*id) != *id) else {
+                return true;
+            };
+            if let Some(site) = map.site(id).filter(|site| site.state == SiteState::Serving) {
+                let namespace = &map.namespaces[&id].name;
+                gap = Some(format!("another site of namespace {namespace} is copied in place of {}", site.name));
+            }
+            // The log of a site that leaves is still archived, for the cuts that wait for it.
+            track.next_key.is_none()
+        });
+        gap
     }
 
     /// `oldest_upload` is the round after which the oldest object in flight is named.

@@ -138,8 +138,8 @@ impl Job {
             if self.ledger.is_some() && self.ownership.is_outdated(cx) {
                 self.forget();
             }
-            if let Some(shard) = self.ledger.as_mut().and_then(|ledger| ledger.follow(spec, cx.map)) {
-                self.break_timeline(cx, spec, format!("shard {shard} was recovered from one replica"), out);
+            if let Some(why) = self.ledger.as_mut().and_then(|ledger| ledger.follow(spec, cx.map)) {
+                self.break_timeline(cx, spec, why, out);
             }
             if self.ledger.as_ref().is_some_and(|ledger| ledger.summary.latest_ms > cx.wall.0 + CLOCK_BEHIND_MAX_MS) {
                 self.break_timeline(cx, spec, "the cluster's clock was set back".to_owned(), out);

@@ -214,3 +214,36 @@ fn each_namespace_comes_from_its_newest_backup() {
     }
     assert!(matches!(archive.plan_each(None, &["default".into(), "nope".into()]), Err(Error::NotRestorable(_))));
 }
+
+#[test]
+fn times_before_and_after_each_change_of_the_main_site_restore() {
+    use cluster::{Layout, NamespaceSettings, SiteChange};
+    let mut bench = Bench::new();
+    let sites = Some(vec!["us".into(), "eu".into()]);
+    let settings = NamespaceSettings { replicas: Some(1), sites, ..NamespaceSettings::default() };
+    bench.submit(&AdminCommand::CreateNamespace {
+        name: "carts".into(),
+        layout: Layout::Colocated,
+        shards: None,
+        settings,
+    });
+    let created = bench.map.clone();
+    for (shard, _) in created.shards.iter().filter(|(_, shard)| shard.forming.is_some()) {
+        bench.submit(&AdminCommand::Formed { shard: *shard });
+    }
+    bench.start(Some(BackupSchedule::default()), &[]);
+    let (carts, _) = created.namespace("carts").unwrap();
+    let points = ["us", "eu", "us"].map(|name| {
+        let site = created.sites(carts).unwrap().find(name).unwrap();
+        bench.submit(&AdminCommand::Sites { change: SiteChange::Main(site) });
+        bench.run(15);
+        (WallMs(bench.progress().window.unwrap().1), bench.map.shards_of(site).next().unwrap().0)
+    });
+    assert_eq!(bench.progress().gap.unwrap(), "another site of namespace carts is copied in place of eu");
+    let archive = bench.archive();
+    for (at, shard) in points {
+        let plan = archive.plan(Some(at), &[]).unwrap();
+        assert!(plan.shards.iter().filter(|it| it.namespace == carts).map(|it| it.id).eq([shard]));
+        assert_replays(&archive, &plan);
+    }
+}

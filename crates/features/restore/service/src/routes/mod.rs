@@ -4,6 +4,7 @@ mod drill;
 mod erased;
 mod parts;
 mod publish;
+mod sites;
 mod standby;
 
 pub use parts::{Part, load_part, read_part};
@@ -29,7 +30,7 @@ use host::{Node, clock};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use stdx::ShardId;
+use stdx::{NodeId, ShardId};
 
 /// How many shards are asked at a time.
 const SHARDS_AT_ONCE: usize = 64;
@@ -135,7 +136,10 @@ async fn begin_as(
     let names: Vec<_> = namespaces.iter().map(|namespace| &namespace.name).collect();
     let detail = json!({ "namespaces": names, "time_ms": time_ms, "replace": replace, "dry_run": dry_run });
     node.audit.describe_change(|event| event.with_detail(detail.to_string()));
-    let namespaces = namespaces.into_iter().map(namespace_plan).collect::<Result<_, _>>()?;
+    let mut namespaces: Vec<_> = namespaces.into_iter().map(namespace_plan).collect::<Result<_, _>>()?;
+    let (known, is_alive) =
+        (node.shared.table().map.clone(), |id| id == node.id.0 || node.membership.alive(NodeId(id)));
+    namespaces.iter_mut().for_each(|plan| sites::prefer_reachable(plan, &known, is_alive));
     let plan = RestorePlan { request_id, time_ms, timeout_ms, replace, namespaces, policies };
     let command = AdminCommand::from(change(Box::new(plan)));
 

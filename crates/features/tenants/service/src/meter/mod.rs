@@ -72,6 +72,7 @@ impl Meter {
         let mut recorder = self.recorder.lock().await;
         // Usage is taken before the map is read, so what is discarded was counted before metering was enabled.
         recorder.take_requests(&self.node);
+        recorder.take_site_traffic(&self.node);
         let Some(namespace) = find_namespace(&self.node, &self.layers) else {
             if self.node.shared.table().map.namespace(NAMESPACE).is_none() {
                 *recorder = Recorder::new(&self.node);

@@ -11,6 +11,8 @@ use stdx::Mono;
 const STORAGE_INTERVAL: Duration = Duration::from_secs(5);
 /// With many namespaces it is longer: 51 s with the most that a cluster can have.
 const STORAGE_INTERVAL_PER_NAMESPACE: Duration = Duration::from_millis(25);
+/// Less traffic to a site's shard is recorded later, so that idle sites do not cause a write with every flush.
+const SITE_BYTES_MIN: u64 = 16 << 10;
 
 /// The usage that this node has not written yet.
 pub(super) struct Recorder {
@@ -44,6 +46,25 @@ impl Recorder {
             self.writer.record(now, Account::new(&namespace.name, &tenant.user), usage);
         }
         self.previous_map = map;
+    }
+
+    /// Takes what this node's sites have sent to other zones. A page holds the writes of many users, so the namespace is charged.
+    pub fn take_site_traffic(&mut self, node: &Node) {
+        let (map, now) = (node.shared.table().map.clone(), clock::wall());
+        let zone = |id: u64| map.nodes.get(&id).map(|record| (&record.region, &record.zone));
+        for (peer, outbox) in node.peers.outboxes() {
+            let crosses_zones = zone(peer.0) != zone(node.id.0);
+            outbox.site_bytes.lock().retain(|shard, bytes| {
+                let namespace = map.namespace_of(*shard).and_then(|id| map.namespaces.get(&id));
+                let Some(namespace) = namespace.filter(|_| crosses_zones) else { return false };
+                if *bytes < SITE_BYTES_MIN {
+                    return true;
+                }
+                let usage = Usage { bytes_between_zones: *bytes, ..Usage::default() };
+                self.writer.record(now, Account::new(&namespace.name, ""), usage);
+                false
+            });
+        }
     }
 
     /// Charges each namespace for its replicas on this node since the last measurement, if the next one is due.
