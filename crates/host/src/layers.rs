@@ -138,6 +138,7 @@ fn request(name: &str) -> CreateNamespace {
         port: None,
         sites: Vec::new(),
         conditions: None,
+        pubsub: None,
     }
 }
 

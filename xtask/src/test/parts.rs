@@ -145,6 +145,7 @@ pub const PARTS: &[Part] = &[
     gate("chaos-available", Cases("test_chaos_available.py"), &[Binary], "three regions take writes through a partition and restarts, and converge"),
     gate("sites", Cases("test_sites.py"), &[Faketime, PythonClients, Binary], "available namespaces: merging, old disks, clocks, backups and erasure"),
     gate("sites-admin", Cases("test_sites_admin.py"), &[Binary], "adding, removing and watching sites; converting a strong namespace"),
+    gate("site-messages", Cases("test_site_messages.py"), &[Binary], "pub/sub within a site and across sites"),
     gate("absent-site", Cases("test_absent_site.py"), &[Binary], "backups, restores and audited commands without one site; full disks, imports and metering of sites"),
     gate("regions", Cases("test_regions.py"), &[Binary], "polder dev --regions: delays, cuts, restarts and bad input"),
     gate("survival", Cases("test_survival.py"), &[Binary], "placement by region: refusals, the preview, and a namespace that loses a region"),

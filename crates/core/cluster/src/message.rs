@@ -1,6 +1,6 @@
 //! The messages between nodes. The encoding lives in `protocol::peer`.
 
-use crate::{ClientMessage, HealthSample, NamespaceId, Request};
+use crate::{ClientMessage, ClusterMap, HealthSample, NamespaceId, Request};
 use bytes::Bytes;
 use command::{ChangedKeys, Command, Fault, Reply, SessionId};
 use consensus::{Message, SnapshotMeta};
@@ -95,6 +95,13 @@ pub struct Publication {
     pub channel: Bytes,
     /// The message.
     pub payload: Bytes,
+}
+
+impl Publication {
+    /// A copy for each other site that listens. It is sent like any message, and so arrives at most once.
+    pub fn for_other_sites(&self, map: &ClusterMap) -> impl Iterator<Item = Publication> {
+        map.listening_sites(self.namespace).map(|namespace| Publication { namespace, ..self.clone() })
+    }
 }
 
 /// The latest state of CLIENT PAUSE.

@@ -173,6 +173,11 @@ impl ClusterVersion {
             {
                 Feature::RegionalPlacement
             }
+            AdminCommand::CreateNamespace { settings, .. } | AdminCommand::SetNamespace { settings, .. }
+                if settings.shares_messages.is_some() =>
+            {
+                Feature::SharedMessages
+            }
             AdminCommand::CreateNamespace { layout: crate::Layout::Colocated, shards: Some(2..), .. } => {
                 Feature::Transactions
             }

@@ -123,7 +123,7 @@ pub use service::{
     ServiceHealth, ServiceInstance, ServiceList, ServiceQuery, ServiceSummary, SetMaintenance,
 };
 pub use session::{BeginOidcLogin, CreateSession, LoginStatus, NewSession, OidcCallback, OidcRedirect, SESSION_HEADER};
-pub use site::{Conditions, Site, SiteOutage, SitePeer, SiteState};
+pub use site::{Conditions, PubSubScope, Site, SiteOutage, SitePeer, SiteState};
 pub use slow::{SlowRequest, SlowRequests, Stage};
 pub use standby::{
     ArrangeStandby, CHECKPOINT_BYTES_MAX, ClaimStandbyShard, CompareDrill, ComparedPage, KeptShard, Opaque,

@@ -1,6 +1,6 @@
 //! Namespaces.
 
-use crate::{Conditions, Site};
+use crate::{Conditions, PubSubScope, Site};
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize, de};
 use std::fmt;
@@ -132,6 +132,9 @@ pub struct CreateNamespace {
     /// With sites: what becomes of conditional writes. The default is `refuse`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub conditions: Option<Conditions>,
+    /// With sites: which subscribers get a published message. The default is `site`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pubsub: Option<PubSubScope>,
 }
 
 /// Changes of a namespace. Absent fields keep their values.
@@ -164,6 +167,9 @@ pub struct UpdateNamespace {
     /// With sites: what becomes of conditional writes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub conditions: Option<Conditions>,
+    /// With sites: which subscribers get a published message.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pubsub: Option<PubSubScope>,
 }
 
 fn null_clears<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(
@@ -207,6 +213,9 @@ pub struct Namespace {
     /// With sites: what becomes of conditional writes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub conditions: Option<Conditions>,
+    /// With sites: which subscribers get a published message.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pubsub: Option<PubSubScope>,
 }
 
 impl Namespace {

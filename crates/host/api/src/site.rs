@@ -21,6 +21,24 @@ impl Conditions {
     }
 }
 
+/// Which subscribers get the messages that are published in an available namespace.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum PubSubScope {
+    /// Those of the publisher's site.
+    Site,
+    /// Those of all sites that the publisher's node reaches, at most once.
+    AllSites,
+}
+
+impl PubSubScope {
+    /// The setting of a namespace with these sites.
+    #[must_use]
+    pub fn of(sites: &cluster::Sites) -> PubSubScope {
+        if sites.shares_messages { PubSubScope::AllSites } else { PubSubScope::Site }
+    }
+}
+
 /// A full copy of an available namespace. Its figures are null unless the leaders of all its shards have answered.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Site {

@@ -6,7 +6,7 @@ use super::sites;
 use crate::{Node, clock};
 use api::{
     Conditions, CreateNamespace, Endpoint, Error, ErrorCode, NAMESPACE_TIMEOUT, Namespace, NamespaceList,
-    NamespaceResize, NamespaceShard, UpdateNamespace,
+    NamespaceResize, NamespaceShard, PubSubScope, UpdateNamespace,
 };
 use cluster::{
     AdminCommand, ClusterMap, Consistency, Eligibility, Layout, NamespaceId, NamespaceRecord, NamespaceSettings,
@@ -40,12 +40,32 @@ pub fn get(node: &Node, name: &str) -> Result<Namespace, Error> {
 
 /// Creates a namespace.
 pub async fn create(node: &Node, request: CreateNamespace) -> Result<Namespace, Error> {
-    let CreateNamespace { name, layout, shards, replicas, regions, survive, consistency, port, sites, conditions } =
-        request;
+    let CreateNamespace {
+        name,
+        layout,
+        shards,
+        replicas,
+        regions,
+        survive,
+        consistency,
+        port,
+        sites,
+        conditions,
+        pubsub,
+    } = request;
     let consistency = level(consistency, !sites.is_empty())?;
     let (regions, sites) = (Some(regions), Some(sites).filter(|sites| !sites.is_empty()));
-    let settings =
-        settings(UpdateNamespace { shards: None, replicas, regions, survive, consistency, port, sites, conditions })?;
+    let settings = settings(UpdateNamespace {
+        shards: None,
+        replicas,
+        regions,
+        survive,
+        consistency,
+        port,
+        sites,
+        conditions,
+        pubsub,
+    })?;
     let has_port = settings.port.is_some();
     let command = AdminCommand::CreateNamespace { name: name.clone(), layout: layout.into(), shards, settings };
     let before = commit(node, &name, &command, has_port).await?;
@@ -125,7 +145,8 @@ fn level(text: Option<String>, has_sites: bool) -> Result<Option<String>, Error>
 
 /// Checks the settings of a request, and converts them for the cluster map.
 pub fn settings(request: UpdateNamespace) -> Result<NamespaceSettings, Error> {
-    let UpdateNamespace { shards: None, replicas, regions, survive, consistency, port, sites, conditions } = request
+    let UpdateNamespace { shards: None, replicas, regions, survive, consistency, port, sites, conditions, pubsub } =
+        request
     else {
         return Err(Error::new(ErrorCode::InvalidArgument, "`shards` applies only to a namespace that exists"));
     };
@@ -142,6 +163,7 @@ pub fn settings(request: UpdateNamespace) -> Result<NamespaceSettings, Error> {
         port,
         sites,
         allows_conditions: conditions.map(|conditions| conditions == Conditions::Site),
+        shares_messages: pubsub.map(|scope| scope == PubSubScope::AllSites),
     })
 }
 
@@ -302,5 +324,6 @@ fn describe(node: &Node, map: &ClusterMap, id: NamespaceId, record: &NamespaceRe
         resize: describe_resize(map, &copies),
         sites: sites::describe(map, id, &sites::Reports::new()),
         conditions: record.sites.as_ref().map(Conditions::of),
+        pubsub: record.sites.as_ref().map(PubSubScope::of),
     }
 }

@@ -5,7 +5,7 @@ use crate::link::Peers;
 use crate::{Node, clock, tasks};
 use access::User;
 use bytes::Bytes;
-use cluster::{ClientMessage, PeerMessage, Publication, Query};
+use cluster::{ClientMessage, Layout, PeerMessage, Publication, Query};
 use command::{Command, Reply};
 use gateway::{Context, Gateway, PeerSender};
 use node::{MESSAGE_WAIT_MAX, ScriptServer, Shared};
@@ -260,7 +260,11 @@ impl ScriptServer for ScriptGateway {
     }
 
     fn receivers(&self, namespace: u32, channel: &Bytes, sharded: bool) -> usize {
-        self.gateway.hub.receivers(&Publication { namespace, sharded, channel: channel.clone(), payload: Bytes::new() })
+        let (hub, table) = (&self.gateway.hub, self.shared.table());
+        let message = Publication { namespace, sharded, channel: channel.clone(), payload: Bytes::new() };
+        let stays = sharded && table.map.namespaces.get(&namespace).is_some_and(|it| it.layout == Layout::Sharded);
+        let copies = message.for_other_sites(&table.map).filter(|_| !stays);
+        hub.receivers(&message) + copies.map(|copy| hub.receivers(&copy)).sum::<usize>()
     }
 
     fn call(&self, namespace: u32, command: &Command, data: &mut dyn FnMut(bool) -> DataStats) -> Reply {

@@ -32,6 +32,7 @@ fn single(name: &str) -> CreateNamespace {
         port: None,
         sites: Vec::new(),
         conditions: None,
+        pubsub: None,
     }
 }
 

@@ -48,6 +48,7 @@ pub fn run(args: ListingArgs<NamespaceCommand>) -> Result<Output, Failure> {
                 port,
                 sites,
                 conditions,
+                pubsub: settings.pubsub,
             };
             let created = call(client, |client| client.create_namespace(&request))?;
             if settings.history.is_given() {
@@ -135,10 +136,10 @@ fn set(
 ) -> Result<Namespace, Failure> {
     let has_quota = *quota != UpdateQuota::default();
     if settings == SettingsArgs::default() && shards.is_none() && !anywhere && !has_quota {
-        let flags = "--shards, --replicas, --region, --survive, --consistency, --port, --site, --conditions, --history or --revisions";
+        let flags = "--shards, --replicas, --region, --survive, --consistency, --port, --site, --conditions, --pubsub, --history or --revisions";
         return Err(Failure::usage(format!("name a change: {flags}\n    `polder quota set` changes limits")));
     }
-    let SettingsArgs { replicas, regions, survive, consistency, port, sites, conditions, history } = settings;
+    let SettingsArgs { replicas, regions, survive, consistency, port, sites, conditions, pubsub, history } = settings;
     let sites = Some(sites).filter(|sites| !sites.is_empty());
     let regions = Some(regions).filter(|regions| anywhere || !regions.is_empty()).map(constraint).transpose()?;
     if history.is_given() {
@@ -149,7 +150,7 @@ fn set(
     if has_quota {
         call(client, |client| client.update_namespace_quota(name, quota))?;
     }
-    let request = UpdateNamespace { shards, replicas, regions, survive, consistency, port, sites, conditions };
+    let request = UpdateNamespace { shards, replicas, regions, survive, consistency, port, sites, conditions, pubsub };
     call(client, |client| client.update_namespace(name, &request))
 }
 
@@ -258,6 +259,8 @@ fn show(namespace: &Namespace, tls: Option<&str>) -> Output {
     settings.extend(namespace.survive.map(|survive| row([&"survive", &goal(survive)])));
     let rule = |conditions| if conditions == api::Conditions::Site { "site" } else { "refuse" };
     settings.extend(namespace.conditions.map(|conditions| row([&"conditions", &rule(conditions)])));
+    let scope = |scope| if scope == api::PubSubScope::AllSites { "all-sites" } else { "site" };
+    settings.extend(namespace.pubsub.map(|pubsub| row([&"pubsub", &scope(pubsub)])));
     let mut shards = vec![row([&"shard", &"slots", &"leader", &"replicas"])];
     for shard in &namespace.shards {
         let leader = shard.leader.map_or_else(|| "unknown".to_owned(), |id| format!("n{id}"));

@@ -177,6 +177,9 @@ pub struct NamespaceSettings {
     /// See [`Sites::allows_conditions`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub allows_conditions: Option<bool>,
+    /// See [`Sites::shares_messages`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub shares_messages: Option<bool>,
 }
 
 mod level_text {

@@ -26,6 +26,9 @@ pub struct Sites {
     pub version: u32,
     /// Whether conditional writes are allowed, and decided within a site.
     pub allows_conditions: bool,
+    /// Whether published messages reach the subscribers of all sites. Needs `Feature::SharedMessages`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub shares_messages: bool,
     /// By ID.
     pub members: BTreeMap<NamespaceId, Site>,
     /// The site that has replaced an unreachable main site. It counts only while it serves. Needs `Feature::MainSites`.
@@ -101,9 +104,15 @@ impl Site {
 
 impl Sites {
     /// A list with one serving site.
-    pub(crate) fn of(id: NamespaceId, name: &str, allows_conditions: bool) -> Sites {
+    pub(crate) fn of(id: NamespaceId, name: &str) -> Sites {
         let members = BTreeMap::from([(id, Site::new(name, SiteState::Serving))]);
-        Sites { version: 0, allows_conditions, members, main: None }
+        Sites { members, ..Sites::default() }
+    }
+
+    /// Takes the settings that are given.
+    pub(crate) fn configure(&mut self, settings: &super::NamespaceSettings) {
+        self.allows_conditions = settings.allows_conditions.unwrap_or(self.allows_conditions);
+        self.shares_messages = settings.shares_messages.unwrap_or(self.shares_messages);
     }
 
     /// The sites that exchange changes, oldest first.
@@ -169,6 +178,12 @@ impl ClusterMap {
         main.map_or(id, |(site, _)| site)
     }
 
+    /// The other sites whose subscribers get the messages that are published in a namespace or site.
+    pub fn listening_sites(&self, id: NamespaceId) -> impl Iterator<Item = NamespaceId> {
+        let sites = self.sites(id).filter(|sites| sites.shares_messages);
+        sites.into_iter().flat_map(|sites| sites.members.keys().copied()).filter(move |site| *site != id)
+    }
+
     /// Whether a node is in another serving site than this one, so that its clients use that.
     #[must_use]
     pub fn is_in_other_site(&self, node: u64, site: NamespaceId) -> bool {
@@ -198,7 +213,7 @@ impl ClusterMap {
         if record.resize.is_some() || self.shards_of(id).any(|(shard, _)| self.is_resharding(shard.0)) {
             return refuse("the namespace's shards are being split or merged; try again afterwards");
         }
-        self.namespaces.entry(id).and_modify(|record| record.sites = Some(Sites::of(id, &names[0], false)));
+        self.namespaces.entry(id).and_modify(|record| record.sites = Some(Sites::of(id, &names[0])));
         Ok(())
     }
 
@@ -209,14 +224,16 @@ impl ClusterMap {
         settings: &super::NamespaceSettings,
     ) -> Result<(), Refusal> {
         if self.sites(id).is_none() {
-            let is_meant = settings.allows_conditions.is_some();
-            return if is_meant { refuse("only a namespace with sites has a setting for conditions") } else { Ok(()) };
+            return match (settings.allows_conditions, settings.shares_messages) {
+                (Some(_), _) => refuse("only a namespace with sites has a setting for conditions"),
+                (_, Some(_)) => refuse("only a namespace with sites has a setting for pub/sub"),
+                (None, None) => Ok(()),
+            };
         }
         if let Some(level @ Consistency::Bounded(_)) = self.namespaces[&id].consistency {
             return refuse(format!("a namespace with sites cannot serve {level} reads"));
         }
-        let sites = sites_mut(&mut self.namespaces, id);
-        sites.allows_conditions = settings.allows_conditions.unwrap_or(sites.allows_conditions);
+        sites_mut(&mut self.namespaces, id).configure(settings);
         let moves = settings.replicas.is_some() || settings.regions.is_some() || settings.sites.is_some();
         if moves { self.topology().check_site_places(id) } else { Ok(()) }
     }

@@ -76,11 +76,14 @@ impl NamespacePlan {
         notes: &mut Vec<String>,
     ) -> Result<(), Refusal> {
         let is_new = topology.namespaces[&id].hidden && version.allows(Feature::Sites);
-        let (mut names, allows_conditions) = match (sites_of(topology.namespaces, id), &self.settings.sites) {
-            (Some(own), _) => (own.names(), Some(own.allows_conditions)),
-            (None, Some(names)) if is_new => (names.clone(), self.settings.allows_conditions),
-            (None, _) => return Ok(()),
-        };
+        let (mut names, allows_conditions, shares_messages) =
+            match (sites_of(topology.namespaces, id), &self.settings.sites) {
+                (Some(own), _) => (own.names(), Some(own.allows_conditions), own.shares_messages),
+                (None, Some(names)) if is_new => {
+                    (names.clone(), self.settings.allows_conditions, self.settings.shares_messages == Some(true))
+                }
+                (None, _) => return Ok(()),
+            };
         if self.layout == Layout::Colocated && self.first_slots.len() > 1 {
             return Err(Refusal::Sites(
                 "a site of a `single` namespace has one shard, and the backup has several".to_owned(),
@@ -94,6 +97,7 @@ impl NamespacePlan {
         names.retain(|name| topology.check_place(id, name).inspect_err(&mut note).is_ok());
         if !names.is_empty() {
             (settings.sites, settings.allows_conditions) = (Some(names), allows_conditions);
+            settings.shares_messages = (shares_messages && version.allows(Feature::SharedMessages)).then_some(true);
         }
         Ok(())
     }
@@ -103,7 +107,8 @@ impl NamespaceRecord {
     /// Makes the restored shards of namespace `id` its only site. All others are new, so no old data meets them.
     pub(super) fn begin_sites(&mut self, id: NamespaceId, settings: &NamespaceSettings) {
         let first = settings.sites.iter().flatten().next();
-        self.sites = first.map(|name| Sites::of(id, name, settings.allows_conditions == Some(true)));
+        self.sites = first.map(|name| Sites::of(id, name));
+        self.sites.iter_mut().for_each(|sites| sites.configure(settings));
     }
 
     pub(super) fn apply_placement(&mut self, settings: &NamespaceSettings) {

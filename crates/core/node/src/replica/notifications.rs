@@ -44,7 +44,9 @@ pub(super) fn announce<R>(
         note_messages(cx);
     }
     // Before the replies: once a writer has its reply, the messages are on their way to subscribers.
-    cx.out.extend(notices.into_iter().map(|notice| publication(handle, notice)));
+    for notice in notices {
+        publish(handle, notice, cx.out);
+    }
     let keys = if begins_term { ChangedKeys::Unknown } else { changed };
     let has_changes = keys.listed().is_none_or(|keys| !keys.is_empty());
     if has_changes { changes(handle, keys) } else { None }
@@ -69,12 +71,17 @@ fn changes(handle: &ShardHandle, keys: ChangedKeys) -> Option<Changes> {
 }
 
 /// Redis Cluster clients subscribe to keyspace events on every master, and to a shard channel on its slot's leader,
-/// so only this node publishes those.
-fn publication<R>(handle: &ShardHandle, Notice { channel, payload, origin }: Notice) -> StateOutput<R> {
+/// so only this node publishes those. Keyspace events stay in their site, because a merge raises them again.
+fn publish<R>(handle: &ShardHandle, Notice { channel, payload, origin }: Notice, out: &mut Vec<StateOutput<R>>) {
     let sharded = origin == Origin::ShardPublish;
     let publication = Publication { namespace: handle.namespace, sharded, channel, payload };
-    match handle.layout {
-        Layout::Sharded if origin != Origin::Publish => StateOutput::PublishHere(publication),
-        _ => StateOutput::Publish(publication),
+    if handle.layout == Layout::Sharded && origin != Origin::Publish {
+        return out.push(StateOutput::PublishHere(publication));
     }
+    if origin != Origin::Event
+        && let Some(map) = handle.map()
+    {
+        out.extend(publication.for_other_sites(&map).map(StateOutput::Publish));
+    }
+    out.push(StateOutput::Publish(publication));
 }

@@ -114,6 +114,8 @@ fn namespace(plan: &Plan, selection: &Selection, target: &ClusterMap) -> Restore
         port: record.port.filter(|_| selection.source == selection.target),
         sites: sites.map(cluster::Sites::names),
         conditions: sites.map(api::Conditions::of),
+        // An earlier release refuses the field.
+        pubsub: sites.filter(|sites| sites.shares_messages).map(api::PubSubScope::of),
     };
     let count = u16::try_from(shards.len()).unwrap_or(u16::MAX);
     // While the namespace exists, its present rules apply to its older data too.

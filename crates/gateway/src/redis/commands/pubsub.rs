@@ -5,13 +5,15 @@ use crate::context::Context;
 use crate::redis::pubsub::Kind;
 use cluster::{Layout, NamespaceId, Publication};
 use command::{Command, Reply, glob};
+use std::collections::BTreeSet;
 
 pub(crate) fn pubsub(namespace: NamespaceId, command: &Command, cx: Context<'_>) -> Reply {
     let (hub, words) = (&cx.gateway.hub, &command.args[2..]);
+    let sites = || cx.table.map.listening_sites(namespace).chain([namespace]);
+    let names = |kind| BTreeSet::from_iter(sites().flat_map(|site| hub.names(kind, site)));
     let channels = |kind| match words {
         [] | [_] => {
-            let names = hub.names(kind, namespace);
-            let wanted = names.into_iter().filter(|name| words.first().is_none_or(|p| glob::matches(p, name)));
+            let wanted = names(kind).into_iter().filter(|name| words.first().is_none_or(|p| glob::matches(p, name)));
             Reply::Array(wanted.map(Reply::Bulk).collect())
         }
         _ => error(format!(
@@ -20,13 +22,13 @@ pub(crate) fn pubsub(namespace: NamespaceId, command: &Command, cx: Context<'_>)
         )),
     };
     let counts = |kind| {
-        let of = |name| Reply::Integer(hub.subscribers(kind, namespace, name) as i64);
+        let of = |name| Reply::Integer(sites().map(|site| hub.subscribers(kind, site, name) as i64).sum());
         Reply::Array(words.iter().flat_map(|name| [Reply::Bulk(name.clone()), of(name)]).collect())
     };
     match command.spec.name {
         "pubsub|channels" => channels(Kind::Channel),
         "pubsub|numsub" => counts(Kind::Channel),
-        "pubsub|numpat" => Reply::Integer(hub.count(Kind::Pattern, namespace) as i64),
+        "pubsub|numpat" => Reply::Integer(names(Kind::Pattern).len() as i64),
         "pubsub|shardchannels" => channels(Kind::Shard),
         "pubsub|shardnumsub" => counts(Kind::Shard),
         name => error(format!("ERR Polder does not serve '{name}' yet")),
@@ -40,9 +42,14 @@ pub(crate) fn publish(
     for_peers: &mut Vec<Publication>,
     cx: Context<'_>,
 ) -> Reply {
-    let receivers = cx.gateway.publish(&publication, cx.now) + cx.gateway.hub.remote_receivers(&publication);
+    let deliver = |what: &Publication| cx.gateway.publish(what, cx.now) + cx.gateway.hub.remote_receivers(what);
+    let mut receivers = deliver(&publication);
     // All subscribers of a shard channel are on the node that leads its slot.
     if !(publication.sharded && layout == Layout::Sharded) {
+        for copy in publication.for_other_sites(&cx.table.map) {
+            receivers += deliver(&copy);
+            for_peers.push(copy);
+        }
         for_peers.push(publication);
     }
     Reply::Integer(receivers as i64)

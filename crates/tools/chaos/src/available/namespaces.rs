@@ -25,6 +25,7 @@ pub(super) fn create(site: &Site) -> Result<(), String> {
             port: None,
             sites: REGIONS.map(str::to_owned).into(),
             conditions: None,
+            pubsub: None,
         };
         let created = admin(site).create_namespace(&request);
         created.map_err(|error| format!("the namespace {} cannot be created: {error}", request.name))?;

@@ -147,6 +147,7 @@ impl Target for Polder {
                 port: None,
                 sites: Vec::new(),
                 conditions: None,
+                pubsub: None,
             };
             let created = self.admin.create_namespace(&request);
             // A refusal created nothing, and a namespace that had the name is not the run's to delete.

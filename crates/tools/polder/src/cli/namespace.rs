@@ -3,7 +3,7 @@
 use super::quota::{LIMIT_FLAGS, LimitArgs};
 use super::values::{count, duration};
 use crate::clock::millis;
-use api::{Conditions, Layout, Survival};
+use api::{Conditions, Layout, PubSubScope, Survival};
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use clap::{ArgGroup, Args, Subcommand};
 use server::{Consistency, EtcdLimits};
@@ -134,6 +134,9 @@ pub struct SettingsArgs {
     /// With sites: what becomes of conditional writes, such as SET NX; a new namespace has `refuse`
     #[arg(long, value_name = "RULE", value_parser = conditions())]
     pub conditions: Option<Conditions>,
+    /// With sites: which subscribers get a published message; a new namespace has `site`
+    #[arg(long, value_name = "SCOPE", value_parser = pubsub_scope())]
+    pub pubsub: Option<PubSubScope>,
     #[command(flatten)]
     pub history: HistoryArgs,
 }
@@ -189,6 +192,15 @@ fn conditions() -> impl TypedValueParser<Value = Conditions> {
         PossibleValue::new("site").help("Each site decides by its own data, so each may have a winner"),
     ];
     PossibleValuesParser::new(rules).map(|rule| if rule == "site" { Conditions::Site } else { Conditions::Refuse })
+}
+
+fn pubsub_scope() -> impl TypedValueParser<Value = PubSubScope> {
+    let scopes = [
+        PossibleValue::new("site").help("Those of the publisher's site"),
+        PossibleValue::new("all-sites").help("Those of all reachable sites, at most once"),
+    ];
+    PossibleValuesParser::new(scopes)
+        .map(|scope| if scope == "site" { PubSubScope::Site } else { PubSubScope::AllSites })
 }
 
 fn history(text: &str) -> Result<Duration, String> {

@@ -49,8 +49,12 @@ fn a_changed_list_of_sites_is_adopted_without_waiting_for_a_review() {
     for (version, allows_conditions) in [(5, false), (6, true)] {
         let mut map = ClusterMap::clone(&handle.map().unwrap());
         let site = cluster::Site { name: "north".into(), state: SiteState::Serving, done: [].into() };
-        let sites =
-            cluster::Sites { version, allows_conditions, members: [(handle.namespace, site)].into(), main: None };
+        let sites = cluster::Sites {
+            version,
+            allows_conditions,
+            members: [(handle.namespace, site)].into(),
+            ..Default::default()
+        };
         map.namespaces.get_mut(&handle.namespace).unwrap().sites = Some(sites);
         handle.describe(handle.extent(), false, &map.into());
 
