@@ -1,5 +1,6 @@
 """Available namespaces: the rules of merging, accidents, and the other features."""
 
+import os
 import shutil
 import time
 from contextlib import suppress
@@ -151,18 +152,23 @@ def test_eviction_spares_the_keys_that_another_site_uses(regions, policy):
     assert eu.call("EXISTS", *hot) >= 95
 
 
-def test_sharded_sites_split_while_they_count(regions):
+def test_sharded_sites_split_and_merge_while_they_count(regions):
     node = regions.nodes[0]
     create(node, "split", "--shards", 1, layout="sharded")
     eu, us = (connect(one, "split", sharded=True) for one in regions.nodes[:2])
     fill(eu)
-    resize, rounds = start(f"{node.host}:{node.http}", "namespace", "set", "split", "--shards", 4), 0
-    while resize.poll() is None:
-        rounds += 1
-        for key in "abcd":
-            eu.incr(key)
-            us.incr(key)
-    assert ended(resize)[0] == 0
+    # The last shard is too large to merge in one entry.
+    eu.mset({f"{{a}}{number}": os.urandom(100_000) for number in range(60)})
+    rounds = 0
+    for shards in (4, 2, 1):
+        resize = start(f"{node.host}:{node.http}", "namespace", "set", "split", "--shards", shards)
+        while resize.poll() is None:
+            rounds += 1
+            for key in "abcd":
+                eu.incr(key)
+                us.incr(key)
+        assert ended(resize)[0] == 0
+        assert len(succeeds(node, "namespace", "show", "split")["shards"]) == 2 * shards
     proc.wait_for("exact counters", lambda: all(int(eu.get(key)) == 2 * rounds for key in "abcd"))
     wait_for_contents(us, dump(eu))
     us.flushall()

@@ -9,6 +9,8 @@
 
 use crate::admin_command::Refusal;
 use crate::map::ClusterMap;
+use crate::namespace::{NamespaceId, SiteState};
+use crate::version::Feature;
 use serde::{Deserialize, Serialize};
 
 /// A merge in progress.
@@ -24,15 +26,24 @@ impl ClusterMap {
     /// Begins to merge a shard into the shard with the preceding slots.
     pub(crate) fn merge(&mut self, shard: u32) -> Result<(), Refusal> {
         let record = self.reshardable(shard)?;
-        if self.sites(record.namespace).is_some() {
-            return Err(Refusal::Sites("the shards of a site cannot be merged".to_owned()));
-        }
+        self.check_merges_in(record.namespace)?;
         let before = self.shards_of(record.namespace).find(|(_, other)| other.slots.end + 1 == record.slots.start);
         let (into, _) = before.ok_or(Refusal::NoNeighbour(shard))?;
         self.reshardable(into.0)?;
         let merging = Merging { into: into.0, number: self.next_number() };
         self.shards.entry(shard).and_modify(|record| record.merging = Some(merging));
         Ok(())
+    }
+
+    /// Refuses merges in a site that joins or leaves, because each of its shards reports when it is done.
+    pub(crate) fn check_merges_in(&self, namespace: NamespaceId) -> Result<(), Refusal> {
+        match self.site(namespace).map(|site| site.state) {
+            Some(_) if !self.cluster_version.allows(Feature::SiteMerges) => Err(Refusal::NotYet(Feature::SiteMerges)),
+            Some(SiteState::Joining | SiteState::Leaving) => {
+                Err(Refusal::Sites("the shards of a site cannot be merged while it joins or leaves".to_owned()))
+            }
+            Some(SiteState::Serving | SiteState::Detached) | None => Ok(()),
+        }
     }
 
     /// Ends the merge with this number. A report about an earlier merge changes nothing.

@@ -187,8 +187,9 @@ impl ShardHandle {
         self.large_values.store(map.cluster_version.allows(Feature::LargeValues), Release);
         self.extended_formats.store(map.cluster_version.allows(Feature::ExtendedFormats), Release);
         self.storage_quota.set(map.namespace_limit(self.namespace, Resource::Storage));
-        *self.extent.lock() = extent;
+        // Whoever sees a merge in the extent also sees the map that has it.
         *self.map.lock() = Some(map.clone());
+        *self.extent.lock() = extent;
         self.privacy_version.store(map.privacy.version, Release);
         self.sites_version.store(map.sites(self.namespace).map_or(0, |sites| sites.version), Release);
     }

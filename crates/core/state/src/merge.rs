@@ -7,6 +7,7 @@
 //! ```
 //!
 //! A large shard sends most records ahead (`copy`). Cached scripts move with the payload. Functions do not, because every shard has them.
+//! The shards of a site also join their feeds (`sites::absorption`).
 //!
 //! Invariants:
 //! - The source owns no slot before its payload is absorbed, so no slot has two owners.
@@ -24,6 +25,7 @@ use crate::eviction::{BUDGET_KEY, Budget};
 use crate::records::privacy::POLICY_KEY;
 use crate::records::{self, Garbage, Kind, System, in_keyspace, keyspace_of_record, replies, slot_of_record};
 use crate::scripting::merged_scripts;
+use crate::sites;
 use crate::split::{self, Mark};
 use crate::staging::decode_number;
 use crate::subjects::Policy;
@@ -45,7 +47,7 @@ pub fn merge_payload(view: &dyn View, slots: SlotRange, max_bytes: usize) -> Res
     let (databases, end) = if is_copied {
         (Vec::from_iter((0..).zip(read_directory(view)?.iter())), [Kind::Tag as u8])
     } else {
-        (split::used_databases(view)?, records::REDIS_END)
+        (split::used_databases(view)?, [*sites::KINDS.start()])
     };
     // The payload begins with the keyspaces of the databases other than 0.
     let directory = databases[1..].iter().map(|(db, keyspace)| directory::record(*db, *keyspace));
@@ -63,6 +65,11 @@ pub fn merge_payload(view: &dyn View, slots: SlotRange, max_bytes: usize) -> Res
             None => [&records::system_key(System::NextVersion)[..], &BUDGET_KEY, &POLICY_KEY, &SENT_KEY].contains(&key),
         };
         ops.extend(moves.then(|| Op::Put(Bytes::copy_from_slice(key), value.clone())));
+        if bytes > max_bytes { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+    })?;
+    sites::visit_payload(view, slots, is_copied, &mut |key, value| {
+        bytes += key.len() + value.len();
+        ops.push(Op::Put(Bytes::copy_from_slice(key), value.clone()));
         if bytes > max_bytes { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
     })?;
     Ok((bytes <= max_bytes).then_some(Batch { ops }))
@@ -113,7 +120,7 @@ pub fn is_closed(view: &dyn View, number: u32) -> Result<bool, EngineError> {
 /// # Errors
 /// As `merge_payload`.
 pub fn can_absorb(view: &dyn View) -> Result<bool, EngineError> {
-    Ok(garbage_of_slots(view)?.is_empty())
+    Ok(garbage_of_slots(view)?.is_empty() && sites::has_only_own_cells(view)?)
 }
 
 fn garbage_of_slots(view: &dyn View) -> Result<Vec<Bytes>, EngineError> {
@@ -152,7 +159,7 @@ pub fn absorb(view: &dyn View, number: u32, held: SlotRange, payload: Batch) -> 
     let (own_keyspaces, mut databases) = (read_directory(view)?, BTreeMap::new());
     let mut budget = Budget::read(view)?;
     let mut ops = [vec![split::hold(held)], close(number).ops, split::clear_given().ops].concat();
-    let (mut policy, mut scripts) = (None, Vec::new());
+    let (mut policy, mut scripts, mut of_site) = (None, Vec::new(), Vec::new());
     for op in payload.ops {
         let Op::Put(key, value) = op else { continue };
         if let Some((db, keyspace)) = directory::decode(&key, &value) {
@@ -173,6 +180,8 @@ pub fn absorb(view: &dyn View, number: u32, held: SlotRange, payload: Batch) -> 
             policy = Some(value);
         } else if key.starts_with(&[Kind::Script as u8]) {
             scripts.push(Op::Put(key, value));
+        } else if key.first().is_some_and(|kind| sites::KINDS.contains(kind)) {
+            of_site.push((key, value));
         } else if replies::is_key(&key) {
             ops.push(Op::Put(replies::merged_key(&key, number), value));
         } else {
@@ -184,6 +193,7 @@ pub fn absorb(view: &dyn View, number: u32, held: SlotRange, payload: Batch) -> 
             ops.push(Op::Put(in_keyspace(&key, keyspace), value));
         }
     }
+    ops.extend(sites::absorb(view, held, of_site)?);
     ops.extend(Policy::merged(view, policy.as_deref())?);
     ops.extend(merged_scripts(&cached_scripts(view)?, &scripts)?);
     if budget.is_counting() {

@@ -342,7 +342,7 @@ impl ClusterMap {
             return;
         }
         self.promote_keyspaces();
-        resize::settle_resizes(&mut self.namespaces, &self.shards);
+        resize::settle_resizes(&mut self.namespaces, &self.shards, self.cluster_version);
         self.settle_sites(before);
         let (old, new) = (shapes(&before.shards), shapes(&self.shards));
         let restoring: BTreeSet<_> = self.restores.values().flat_map(|restore| restore.namespaces.keys()).collect();

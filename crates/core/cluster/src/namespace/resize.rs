@@ -5,6 +5,7 @@ use super::{CLUSTER_SHARDS_MAX, Layout, NamespaceId, Namespaces};
 use crate::SlotRange;
 use crate::admin_command::{AdminCommand, Refusal};
 use crate::map::{ClusterMap, SHARDS_MAX, ShardRecord, Shards, even_slots, serving};
+use crate::version::{ClusterVersion, Feature};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -56,8 +57,10 @@ impl ClusterMap {
             Vec::from_iter(sites.attached().map(|(id, _)| id)),
             BTreeSet::from_iter(even_slots(count).map(|slots| slots.start)),
         );
-        if sites.iter().flat_map(|site| self.shards_of(*site)).any(|(_, shard)| !wanted.contains(&shard.slots.start)) {
-            return refuse("the shards of a site can only be split; choose a multiple of their number");
+        let needs_merges =
+            sites.iter().flat_map(|site| self.shards_of(*site)).any(|(_, shard)| !wanted.contains(&shard.slots.start));
+        if needs_merges && !self.cluster_version.allows(Feature::SiteMerges) {
+            return Err(Refusal::NotYet(Feature::SiteMerges));
         }
         sites.into_iter().try_for_each(|site| self.resize_copy(site, count))
     }
@@ -83,8 +86,9 @@ fn is_trading_slots(shards: &Shards, namespace: NamespaceId) -> bool {
 }
 
 /// The next split or merge of a namespace's resize. They run one at a time.
-pub(crate) fn resize_step(namespaces: &Namespaces, shards: &Shards, namespace: NamespaceId) -> Option<AdminCommand> {
-    let resize = namespaces.get(&namespace)?.resize.as_ref()?;
+pub(crate) fn resize_step(map: &ClusterMap, namespace: NamespaceId) -> Option<AdminCommand> {
+    let shards = &map.shards;
+    let resize = map.namespaces.get(&namespace)?.resize.as_ref()?;
     if is_trading_slots(shards, namespace) {
         return None;
     }
@@ -96,8 +100,7 @@ pub(crate) fn resize_step(namespaces: &Namespaces, shards: &Shards, namespace: N
         missing.get(missing.len() / 2).map(|at| AdminCommand::Split { shard: *shard, at: Some(*at) })
     };
     let surplus = own.iter().filter(|(_, slots)| !resize.first_slots.contains(&slots.start));
-    let Some(merged) =
-        surplus.min_by_key(|(_, slots)| slots.start).filter(|_| sites_of(namespaces, namespace).is_none())
+    let Some(merged) = surplus.min_by_key(|(_, slots)| slots.start).filter(|_| map.check_merges_in(namespace).is_ok())
     else {
         return split(own.iter().max_by_key(|(_, slots)| missing(*slots).len())?);
     };
@@ -113,15 +116,15 @@ pub(crate) fn resize_step(namespaces: &Namespaces, shards: &Shards, namespace: N
 }
 
 /// Removes the resizes that have reached their boundaries.
-pub(super) fn settle_resizes(namespaces: &mut Namespaces, shards: &Shards) {
+pub(super) fn settle_resizes(namespaces: &mut Namespaces, shards: &Shards, version: ClusterVersion) {
     let is_complete = |id: NamespaceId, resize: &Resize| {
         let starts = BTreeSet::from_iter(serving(shards, id).map(|(_, shard)| shard.slots.start));
-        // A site keeps the shards that its load has split off meanwhile.
+        // A site that cannot merge keeps the shards that its load has split off meanwhile.
         !is_trading_slots(shards, id)
-            && if sites_of(namespaces, id).is_some() {
-                starts.is_empty() || starts.is_superset(&resize.first_slots)
-            } else {
-                starts == resize.first_slots
+            && match sites_of(namespaces, id) {
+                Some(_) if starts.is_empty() => true,
+                Some(_) if !version.allows(Feature::SiteMerges) => starts.is_superset(&resize.first_slots),
+                _ => starts == resize.first_slots,
             }
     };
     let complete =
@@ -140,7 +143,7 @@ mod tests {
     fn resized(map: &ClusterMap, shards: u16) -> ClusterMap {
         let after = |map: &ClusterMap, command| map.after(&command).unwrap().unwrap();
         let mut map = after(map, AdminCommand::Resize { name: "default".into(), shards });
-        while let Some(step) = resize_step(&map.namespaces, &map.shards, DEFAULT_NAMESPACE) {
+        while let Some(step) = resize_step(&map, DEFAULT_NAMESPACE) {
             let number = map.peek_number();
             let end = match step {
                 AdminCommand::Merge { shard } => AdminCommand::EndMerge { shard, number, merged: true },

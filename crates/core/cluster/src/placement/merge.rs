@@ -31,11 +31,10 @@ impl Planner<'_> {
         if !self.rules.merge || !self.map.cluster_version.allows(Feature::Merges) {
             return None;
         }
-        let mut sharded = self
-            .map
-            .namespaces
-            .iter()
-            .filter(|(id, namespace)| namespace.layout == Layout::Sharded && self.map.sites(**id).is_none());
+        let mut sharded =
+            self.map.namespaces.iter().filter(|(id, namespace)| {
+                namespace.layout == Layout::Sharded && self.map.check_merges_in(**id).is_ok()
+            });
         sharded.find_map(|(id, _)| self.merge_in(*id))
     }
 

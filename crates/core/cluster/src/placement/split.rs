@@ -62,7 +62,7 @@ impl Load {
 /// The next step of each namespace whose number of shards an operator has changed.
 pub(super) fn resize(map: &ClusterMap) -> impl Iterator<Item = Step> {
     map.namespaces.iter().filter_map(|(id, namespace)| {
-        let (order, wanted) = (resize_step(&map.namespaces, &map.shards, *id)?, namespace.initial_shards);
+        let (order, wanted) = (resize_step(map, *id)?, namespace.initial_shards);
         Some(Step { order, reason: format!("namespace {} changes its number of shards to {wanted}", namespace.name) })
     })
 }

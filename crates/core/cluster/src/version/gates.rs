@@ -110,6 +110,8 @@ impl Feature {
     pub const MainSites: Feature = Feature::Version26;
     /// Pub/sub across the sites of a namespace. An earlier release would drop the setting.
     pub const SharedMessages: Feature = Feature::Version26;
+    /// Merges of the shards of a site.
+    pub const SiteMerges: Feature = Feature::Version26;
     /// Join tokens that replace a member.
     pub const ReplacementTokens: Feature = Feature::Version26;
     /// A recovery makes a leaving site serve again. An earlier release would end its next removal before it has passed on its writes.

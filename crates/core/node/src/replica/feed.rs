@@ -260,6 +260,8 @@ impl Feed {
         // A peer with a later list may be leaving too, and would not pass these writes on.
         let acked = serving.filter(|peer| status.has_same_list(peer.site)).filter_map(|peer| peer.acked).max();
         match state {
+            // A shard that is done may not absorb one that is not.
+            _ if map.shards_of(handle.namespace).any(|(_, shard)| shard.merging.is_some()) => false,
             _ if map.site(handle.namespace).is_some_and(|site| site.done.contains(&handle.id.0)) => false,
             SiteState::Joining => acked.is_some(),
             SiteState::Leaving if status.is_settled => acked >= Some(*self.final_number.get_or_insert(status.last)),

@@ -2,7 +2,7 @@
 //!
 //! The source sends its Tag, Meta and Sub records as it does for a split, with database numbers in place of keyspaces. The target stores
 //! them outside its slots, as garbage whose deletion is suspended. To reads, backups and erasures they are therefore like slots that
-//! were given away, and a copy is dropped by deleting one record.
+//! were given away, and a copy is dropped by deleting one record. A site's cells are sent too, under their own keys.
 //!
 //! Invariant: the target absorbs a copy only if it has the part that the source's retirement names, and if its own keyspaces and
 //! privacy rules have not changed since the first part.
@@ -14,6 +14,7 @@ use crate::env::Env;
 use crate::proposal::{LeaderContext, ProposalBuilder};
 use crate::records::{self, Kind, in_keyspace, keyspace_of_record, slot_of_record};
 use crate::reply::Outcome;
+use crate::sites;
 use crate::split::{self, Mark, read_record};
 use crate::subjects::Policy;
 use crate::sweep::{index_keys, sweep};
@@ -101,6 +102,9 @@ pub fn by_database(view: &dyn View, part: Batch) -> Result<Batch, EngineError> {
     let keyspaces = read_directory(view)?;
     let translate = |op: Op| {
         let key = first_key(&op);
+        if sites::is_cell(key) {
+            return Some(op);
+        }
         let is_copied = [Kind::Tag, Kind::Meta, Kind::Sub].iter().any(|kind| key.first() == Some(&(*kind as u8)));
         let db = keyspaces.iter().position(|keyspace| is_copied && Some(keyspace) == keyspace_of_record(key))?;
         Some(moved(op, db as u32))
@@ -164,9 +168,18 @@ impl ProposalBuilder {
 
 fn store(ctx: &mut Ctx<'_>, received: &Received, slots: SlotRange, part: Batch) -> Outcome<()> {
     ctx.staging()?.put(Bytes::from_static(&RECEIVED_KEY), received.encode());
+    sites::expect_cells(ctx, slots)?;
     let mut keyspaces = BTreeSet::new();
     // The source may be deleting slots that it gave away.
     for op in part.ops.into_iter().filter(|op| slot_of_record(first_key(op)).is_some_and(|slot| slots.contains(slot))) {
+        if sites::is_cell(first_key(&op)) {
+            match op {
+                Op::Put(key, value) => ctx.staging()?.put(key, value),
+                Op::Delete(key) => ctx.staging()?.delete(key),
+                Op::DeleteRange(..) => unreachable!("cells are deleted one by one"),
+            }
+            continue;
+        }
         let keyspace = ctx.keyspace(keyspace_of_record(first_key(&op)).unwrap_or(0) as u16)?;
         if keyspaces.insert(keyspace) {
             ctx.staging()?.put_garbage(records::garbage_slots(keyspace, slots));

@@ -52,9 +52,9 @@ pub(super) struct Join {
 
 /// The joins of one branch. After a split, each shard joins it for its own slots.
 #[derive(Clone, PartialEq, prost::Message)]
-struct Joins {
+pub(super) struct Joins {
     #[prost(message, repeated, tag = "1")]
-    joins: Vec<Join>,
+    pub joins: Vec<Join>,
 }
 
 /// The branches of a shard's own history, oldest first. Only the first can be other than tentative. There are none before the
@@ -101,6 +101,17 @@ impl Branches {
         self.list.drain(..self.list.len().saturating_sub(BRANCHES_MAX - 1));
         debug_assert!(!self.contains(random | TENTATIVE), "no two branches have one ID");
         self.list.push(Branch { id: random | TENTATIVE, start });
+    }
+
+    /// Makes them the branches of a shard that has absorbed another, and numbers from `last` on. It continues a branch only if both
+    /// had confirmed it: otherwise a lost history may have gone on with that branch in the other's slots, under lower numbers.
+    pub fn absorb(&mut self, other: &Branches, last: u64) {
+        if self.list != other.list || self.tentative_after().is_some() {
+            // The leader replaces this unused branch with its own.
+            self.list = vec![Branch { id: TENTATIVE, start: last }];
+        }
+        self.caught_up_at = self.caught_up_at.max(other.caught_up_at);
+        self.doubts_deadlines |= other.doubts_deadlines;
     }
 }
 

@@ -220,16 +220,21 @@ impl KeyCells {
         *live = (*live + u64::from(cell.has_value()))
             .checked_sub(was_live.into())
             .ok_or_else(|| damaged("an uncounted member cell"))?;
-        let staging = ctx.staging()?;
-        let new = Stored { number: move_in_feed(staging, &key, old.number, holder), cell };
-        move_tombstone(
-            staging,
-            &key,
-            tombstone_number(&old, Summary::default()),
-            tombstone_number(&new, Summary::default()),
-        );
-        staging.put(key, new.encode(Summary::default()));
-        Ok(Some(new.cell))
+        Ok(Some(put_member(ctx.staging()?, key, &old, cell, holder)))
+    }
+
+    /// Gives an absorbed member cell a new number. The markers would no longer apply to that, so they are applied first.
+    pub fn relist_member(&self, ctx: &mut Ctx<'_>, collection: usize, name: &[u8]) -> Outcome<()> {
+        let key = self.place.member_key(collection, name);
+        let (old, _) = load(ctx, &key, self.place.slot())?;
+        put_member(ctx.staging()?, key, &old, self.after_marker(collection, &old), None);
+        Ok(())
+    }
+
+    /// Gives an absorbed head a new number, and its record in the index of lapsed keys.
+    pub fn relist(mut self, ctx: &mut Ctx<'_>) -> Outcome<()> {
+        self.stored.1.lapsed_ms = 0;
+        self.write(ctx, None, true)
     }
 
     /// Writes the tombstones of up to `max` member cells from the key `from` on, and leaves the rest to a chore. Returns the
@@ -295,7 +300,11 @@ impl KeyCells {
     }
 
     /// Writes the head if it has changed. `holder` has this state of it.
-    pub fn save(mut self, ctx: &mut Ctx<'_>, holder: Option<Holder>) -> Outcome<()> {
+    pub fn save(self, ctx: &mut Ctx<'_>, holder: Option<Holder>) -> Outcome<()> {
+        self.write(ctx, holder, false)
+    }
+
+    fn write(mut self, ctx: &mut Ctx<'_>, holder: Option<Holder>, is_unlisted: bool) -> Outcome<()> {
         if self.summary.cleared != self.stored.1.cleared {
             self.visit_members(ctx, &[], VISITED_AT_ONCE)?;
         }
@@ -304,7 +313,7 @@ impl KeyCells {
             self.head.winner_mut().into_iter().for_each(|winner| winner.truncate(KEPT_BYTES));
         }
         let (staging, (old, old_summary), key) = (ctx.staging()?, &self.stored, self.place.0.clone());
-        let is_news = self.head != old.cell || (old.number == 0 && self.has_members());
+        let is_news = is_unlisted || self.head != old.cell || (old.number == 0 && self.has_members());
         if !is_news && (self.summary == *old_summary || old.number == 0) {
             return Ok(());
         }
@@ -328,6 +337,15 @@ fn load(ctx: &Ctx<'_>, key: &[u8], slot: u16) -> Outcome<(Stored, Summary)> {
     let (mut stored, summary) = Stored::decode(ctx.get(key)?)?;
     apply_joins(ctx, &mut stored.cell, slot)?;
     Ok((stored, summary))
+}
+
+/// Writes a member cell at the end of the feed, and returns it.
+fn put_member(staging: &mut Staging<'_>, key: Bytes, old: &Stored, cell: Cell, holder: Option<Holder>) -> Cell {
+    let new = Stored { number: move_in_feed(staging, &key, old.number, holder), cell };
+    let [from, to] = [old, &new].map(|stored| tombstone_number(stored, Summary::default()));
+    move_tombstone(staging, &key, from, to);
+    staging.put(key, new.encode(Summary::default()));
+    new.cell
 }
 
 /// A cell's number in the index of tombstones. A head is listed even with a deadline, but only after its members have gone.

@@ -1,7 +1,7 @@
 //! A digest of a shard's visible data, by which sites are compared.
 //!
 //! It is a wrapping sum of hashes, so it depends on neither order nor encoding, and a site's digest is the sum of its shards'.
-//! Expired keys count until they are swept, so it does not depend on a clock. Memory is bounded by the largest value.
+//! Expired keys count until they are swept or lapse, so it does not depend on a clock. Memory is bounded by the largest value.
 
 use super::progress::{Numbering, Progress, decode};
 use super::records::{COLLECTIONS, NUMBERING_KEY};

@@ -52,8 +52,10 @@ fn visit(
         }
         let (at_ms, head) = parse_lapsed(index)?;
         let mut cells = KeyCells::open(ctx, Place::of(&head)?)?;
-        // A split copies the whole index, but only the cells of its slots.
-        if cells.lapsed_at() == Some(at_ms) {
+        // A split copies the whole index, and a copy for a merge may bring cells of other slots.
+        if cells.lapsed_at() == Some(at_ms)
+            && ctx.staging()?.site().progress.membership.slots.contains(cells.place.slot())
+        {
             end_lapse(ctx, &mut cells)?;
             cells.save(ctx, None)?;
         } else {

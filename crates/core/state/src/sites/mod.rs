@@ -7,13 +7,14 @@
 //!
 //! Invariants:
 //! - The visible records are a function of the cells, unless a backfill or a key's chore is under way, or the key has lapsed.
-//! - Each cell is in the feed once, under the number of its last change. A member cell implies its key's head cell.
+//! - Each cell is in the feed once, under the number of its last change, unless it awaits relisting after a merge of shards. A member cell implies its key's head cell.
 //! - A page holds only applied state, and a cursor is logged with the cells that it covers.
 //! - No site collects a tombstone before every member has it, or takes a write for new whose tombstone it has collected.
 //! - No two writes have one dot, even if a site starts from an old copy of its disk.
 //!
 //! Not here: when pulls and pages are sent (crate `node`). docs/internals/sites.md explains the protocol.
 
+mod absorption;
 mod backfill;
 mod branches;
 mod cells;
@@ -43,6 +44,7 @@ pub use status::{PeerStatus, Status};
 pub use tombstones::count_tombstones;
 pub use uses::KeyUse;
 
+pub(crate) use absorption::{absorb, expect_cells, has_only_own_cells, is_cell, visit_payload};
 pub(crate) use journal::{
     Journal, float_increment, incremented_score, keeps_expired_keys, note_flush, note_tag, record, run_command,
 };

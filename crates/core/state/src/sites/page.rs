@@ -18,6 +18,7 @@ use bytes::Bytes;
 use crdt::{Cell, SiteId};
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::sync::Arc;
 use stdx::Rng;
 use stdx::lineage::Point;
 use storage::{EngineError, View};
@@ -209,6 +210,11 @@ pub(super) fn pulls(ctx: &mut Ctx<'_>, source: SiteId, slots: Slots) -> Outcome<
         site.next_dot();
         staging.change_progress(|_| {});
     }
+    let progress = &mut staging.site().progress;
+    if let Some(links) = progress.coalesced_links(source, slots) {
+        // The next page logs them.
+        Arc::make_mut(progress).links = links;
+    }
     let (progress, stamps, sent_ms) = (ctx.staging()?.site().progress.clone(), settings::stamps(ctx)?, ctx.env.now_ms);
     let is_unreached = |site: &SiteId| {
         *site != source
@@ -253,8 +259,7 @@ pub fn answer(
     pull: &Pull,
     max: usize,
 ) -> Result<Answer, EngineError> {
-    let serves =
-        |progress: &Progress| progress.exchanges_with(pull.site) && progress.membership.slots.covers(pull.slots);
+    let serves = |progress: &Progress| progress.exchanges_with(pull.site) && progress.lists(pull.slots);
     let Some(progress) = Progress::read(view)?.filter(serves) else { return Ok(Answer::Refused) };
     let (now, seen) =
         (decode::<Numbering>(view.get(&NUMBERING_KEY)?)?.unwrap_or_default(), Point::from(pull.cursor.seen));

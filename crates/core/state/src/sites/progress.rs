@@ -36,6 +36,12 @@ impl From<SlotRange> for Slots {
     }
 }
 
+impl From<Slots> for SlotRange {
+    fn from(slots: Slots) -> SlotRange {
+        SlotRange { start: slots.start as u16, end: slots.end as u16 }
+    }
+}
+
 impl Slots {
     /// The slots that both have.
     #[must_use]
@@ -157,6 +163,24 @@ impl Link {
     pub fn is_silent(&self, now_ms: u64) -> bool {
         now_ms.saturating_sub(self.received_ms) >= Link::SILENCE_MS
     }
+
+    /// One link for this one and that of the next slots, if both have read the same state of a feed to its end.
+    fn extended_by(&self, next: &Link) -> Option<Link> {
+        let (own, theirs) = self.report.zip(next.report)?;
+        let position = |link: &Link, report: Report| (link.site, link.cursor, link.complete, report.version);
+        let is_same = position(self, own) == position(next, theirs) && self.complete == self.cursor.number;
+        (is_same && self.slots.end + 1 == next.slots.start).then(|| Link {
+            slots: Slots { end: next.slots.end, ..self.slots },
+            report: Some(Report {
+                acked: own.acked.min(theirs.acked),
+                time_ms: own.time_ms.min(theirs.time_ms),
+                ..own
+            }),
+            synced_ms: self.synced_ms.min(next.synced_ms),
+            received_ms: self.received_ms.min(next.received_ms),
+            ..*self
+        })
+    }
 }
 
 /// A flush whose tombstones are not all written.
@@ -199,6 +223,16 @@ pub(super) struct Backfill {
     pub position: u32,
 }
 
+/// How far the cells of an absorbed shard have been given numbers in the feed.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(super) struct Relisting {
+    #[prost(message, required, tag = "1")]
+    pub slots: Slots,
+    /// The next cell.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub next: Bytes,
+}
+
 /// The replicated state.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(super) struct Progress {
@@ -226,6 +260,8 @@ pub(super) struct Progress {
     /// The marks of other sites' horizons that pages have carried, and that this shard has yet to inherit.
     #[prost(message, required, tag = "9")]
     pub horizon_elsewhere: Horizon,
+    #[prost(message, optional, tag = "10")]
+    pub relisting: Option<Relisting>,
 }
 
 pub(super) fn decode<M: Message + Default>(value: Option<Bytes>) -> Result<Option<M>, EngineError> {
@@ -237,11 +273,37 @@ impl Progress {
     pub fn read(view: &dyn View) -> Result<Option<Progress>, EngineError> {
         let Some(mut progress) = decode::<Progress>(view.get(&PROGRESS_KEY)?)? else { return Ok(None) };
         progress.membership.slots = split::held(view)?.map_or(progress.membership.slots, Slots::from);
+        progress.last_slot = progress.last_slot.max(progress.membership.slots.end);
         Ok(Some(progress))
     }
 
     pub fn exchanges_with(&self, site: SiteId) -> bool {
         self.membership.peers.contains(&site) && self.backfill.is_none() && !self.is_rolled_back
+    }
+
+    /// Whether no background work on all cells is under way.
+    pub fn is_at_rest(&self) -> bool {
+        self.flushes.is_empty() && self.backfill.is_none() && self.relisting.is_none()
+    }
+
+    /// Whether the feed has every cell of these slots.
+    pub fn lists(&self, slots: Slots) -> bool {
+        self.membership.slots.covers(slots)
+            && self.relisting.as_ref().is_none_or(|it| it.slots.overlap(slots).is_none())
+    }
+
+    /// The links, with those joined that now lead from one shard of a site, which has `slots`, to this one. `None` if there are none.
+    pub fn coalesced_links(&self, site: SiteId, slots: Slots) -> Option<Vec<Link>> {
+        let shared = slots.overlap(self.membership.slots)?;
+        let is_inside = |link: &Link| link.site == site && link.slots.overlap(shared).is_some();
+        self.links.iter().filter(|link| is_inside(link)).nth(1)?;
+        let mut links = self.links.clone();
+        links.sort_by_key(|link| (link.site, link.slots.start));
+        links.dedup_by(|next, link| {
+            let both = link.extended_by(next).filter(|_| is_inside(link) && is_inside(next));
+            both.map(|both| *link = both).is_some()
+        });
+        Some(links).filter(|links| links.len() < self.links.len())
     }
 
     /// Whether it may write renewals, lapsed keys and abridged pages. They need the same cluster version as branches.
@@ -362,9 +424,9 @@ impl Site {
         if self.progress.branches.are_enabled() { self.numbering.epoch } else { 0 }
     }
 
-    /// Whether the feed reflects all writes: no marker awaits its tombstones, and no key its cells.
+    /// Whether the feed reflects all writes: no marker awaits its tombstones, no key its cells, and no cell its number.
     pub(super) fn is_settled(&self) -> bool {
-        self.first_chore.is_none() && self.progress.flushes.is_empty() && self.progress.backfill.is_none()
+        self.first_chore.is_none() && self.progress.is_at_rest()
     }
 }
 

@@ -45,6 +45,11 @@ pub(super) fn joins_key(site: SiteId, branch: BranchId) -> Bytes {
     [&[Kind::Site as u8, 5][..], &site.to_be_bytes(), &branch.to_be_bytes()].concat().into()
 }
 
+/// The range of all [`joins_key`]s.
+pub(super) fn joins_range() -> (Vec<u8>, Vec<u8>) {
+    (vec![Kind::Site as u8, 5], vec![Kind::Site as u8, 6])
+}
+
 pub(super) fn logged_join_key(number: u64) -> Bytes {
     [&[Kind::Site as u8, 6][..], &number.to_be_bytes()].concat().into()
 }

@@ -11,7 +11,7 @@ use crate::records::{System, system_key};
 use crate::reply::Outcome;
 use crate::staging::decode_number;
 use bytes::Bytes;
-use command::{SlotRange, Spec, Trait};
+use command::{Spec, Trait};
 use crdt::SiteId;
 use prost::Message;
 
@@ -134,7 +134,7 @@ pub(super) fn merge(ctx: &mut Ctx<'_>, setting: &Setting) -> Outcome<()> {
             staging.set_notified(NotifyFlags(decode_number(notified)?));
             (own.policy, own.samples) = (theirs.policy, theirs.samples);
             own.set_limit(theirs.limit, 1);
-            own.share_by(SlotRange { start: slots.start as u16, end: slots.end as u16 });
+            own.share_by(slots.into());
             eviction::set_budget(ctx, own)
         }
         _ => Ok(()),

@@ -48,6 +48,19 @@ impl Status {
         self.progress.branches.are_enabled()
     }
 
+    /// Whether it can retire for a merge of shards, or absorb another, once its proposals are applied.
+    #[must_use]
+    pub fn can_merge_shards(&self) -> bool {
+        let has_logged_branch = self.has_branches() && self.progress.branches.tentative_after() != Some(self.last);
+        has_logged_branch && self.progress.is_at_rest()
+    }
+
+    /// Whether the other sites have confirmed its branch. A merge of shards without that adds a branch for good.
+    #[must_use]
+    pub fn is_confirmed(&self) -> bool {
+        self.progress.branches.tentative_after().is_none()
+    }
+
     /// Whether its expired keys lapse, and so outlast the commands that find them.
     #[must_use]
     pub fn keeps_expired_keys(&self) -> bool {

@@ -4,8 +4,9 @@ use super::cells::{KeyCells, delete_cell};
 use super::horizon::Horizon;
 use super::progress::Progress;
 use super::records::{self, Place, Stored, TAGS, index_start, number_of_index};
-use super::{backfill, branches, lapsed, visible};
+use super::{absorption, backfill, branches, lapsed, visible};
 use crate::ctx::Ctx;
+use crate::merge::Received;
 use crate::records::{Kind, slots_range};
 use crate::reply::Outcome;
 use bytes::Bytes;
@@ -17,24 +18,25 @@ pub(super) const STEP_BYTES: usize = 512 << 10;
 
 /// Returns whether more is left.
 pub(super) fn step(ctx: &mut Ctx<'_>, max: usize) -> Outcome<bool> {
-    // The other work assumes that all cells are in the shard's slots.
+    // The other work assumes that all records of the feed and all chores are in the shard's slots.
     if drop_foreign(ctx, max)? {
         return Ok(true);
     }
     let has_joined = branches::join_confirmed(ctx)?;
     Ok(has_joined
         | backfill::step(ctx, max)?
+        | absorption::relist(ctx, max)?
         | continue_flush(ctx, max)?
         | continue_chore(ctx, max)?
         | lapsed::sweep(ctx, max)?
         | collect(ctx, max)?)
 }
 
-/// Deletes the cells of the slots that a split has given away. Only sharded namespaces split, and they have one database.
+/// Deletes the cells of the slots that a split has given away, or of a dropped copy. Only sharded namespaces split, and they have one database.
 fn drop_foreign(ctx: &mut Ctx<'_>, max: usize) -> Outcome<bool> {
     let site = ctx.staging()?.site();
     let (last, from) = (site.progress.membership.slots.end, site.first_foreign.clone());
-    if last >= site.progress.last_slot {
+    if last >= site.progress.last_slot || Received::read(ctx.staging()?)?.is_some() {
         return Ok(false);
     }
     for (kind, db) in [(Kind::HeadCell, 0), (Kind::HeadCell, TAGS), (Kind::MemberCell, 0), (Kind::Chore, 0)] {
@@ -52,6 +54,7 @@ fn drop_foreign(ctx: &mut Ctx<'_>, max: usize) -> Outcome<bool> {
             return Ok(true);
         }
     }
+    ctx.staging()?.site().first_foreign = Bytes::new();
     ctx.staging()?.change_progress(|progress| progress.last_slot = last);
     Ok(false)
 }
@@ -59,7 +62,7 @@ fn drop_foreign(ctx: &mut Ctx<'_>, max: usize) -> Outcome<bool> {
 fn continue_flush(ctx: &mut Ctx<'_>, max: usize) -> Outcome<bool> {
     let progress = ctx.staging()?.site().progress.clone();
     let Some((db, flush)) = progress.flushes.iter().min_by_key(|(_, flush)| flush.marker) else { return Ok(false) };
-    let (start, end) = slots_range(Kind::HeadCell, *db, SlotRange::ALL);
+    let (start, end) = slots_range(Kind::HeadCell, *db, progress.membership.slots.into());
     let (mut scanned, full) =
         (records::scan(ctx, (&start[..]).max(&flush.next), &end, max)?, ctx.effects_bytes() + STEP_BYTES);
     for (key, _) in scanned.records {

@@ -24,6 +24,7 @@ mod restore;
 mod sampling;
 mod scripts;
 mod site_digests;
+mod site_merges;
 mod site_partitions;
 mod sites;
 mod split;

@@ -5,7 +5,7 @@ use crate::consistency::Position;
 use crate::context::Context;
 use crate::redis::namespaces::NamespaceView;
 use crate::redis::sentinel::replica_nodes;
-use cluster::Unblock;
+use cluster::{NamespaceId, Unblock};
 use command::{Command, Reply, Spec};
 use node::ShardHandle;
 use std::collections::{BTreeMap, BTreeSet};
@@ -62,6 +62,8 @@ pub(crate) struct ReplicaWait {
     targets: Vec<(ShardId, Option<u64>)>,
     /// For `POLDER WAITSITES`: the number in each shard's feed that covers them.
     feed_numbers: BTreeMap<ShardId, i64>,
+    /// The namespace, and its generation when the targets were chosen.
+    layout: (NamespaceId, u64),
     /// The most followers that were seen to have the writes.
     reached: usize,
     pub(crate) deadline: Option<Mono>,
@@ -97,7 +99,12 @@ pub(crate) fn replica_wait(
     let all = cx.table.shards_of(namespace.id).map(|shard| (shard.id, position.floor(shard.id)));
     let targets = all.filter(|(_, index)| position.is_empty() || *index != Some(0)).collect();
     let deadline = args.timeout.map(|timeout| cx.now + timeout);
-    Some(ReplicaWait { args, targets, feed_numbers: BTreeMap::new(), reached, deadline, unblocked: None })
+    let layout = (namespace.id, generation(namespace.id, cx));
+    Some(ReplicaWait { args, targets, feed_numbers: BTreeMap::new(), layout, reached, deadline, unblocked: None })
+}
+
+fn generation(namespace: NamespaceId, cx: Context<'_>) -> u64 {
+    cx.table.map.namespaces.get(&namespace).map_or(0, |record| record.generation)
 }
 
 /// Refuses a write while fewer followers are reachable than `min-replicas-to-write` asks for.
@@ -120,7 +127,7 @@ impl ReplicaWait {
 
     /// Takes the answers to `Query::Progress`. Returns the reply if the wait is over.
     pub(crate) fn observe(&mut self, answers: &[(NodeId, Reply)], cx: Context<'_>) -> Option<Reply> {
-        let reached = if self.args.counts_sites { self.sites(answers) } else { self.followers(answers, cx) };
+        let reached = if self.args.counts_sites { self.sites(answers, cx) } else { self.followers(answers, cx) };
         self.reached = self.reached.max(reached);
         let is_late = self.deadline.is_some_and(|deadline| cx.now >= deadline);
         match self.unblocked {
@@ -144,7 +151,14 @@ impl ReplicaWait {
     }
 
     /// The other sites that have the writes to all shards.
-    fn sites(&mut self, answers: &[(NodeId, Reply)]) -> usize {
+    fn sites(&mut self, answers: &[(NodeId, Reply)], cx: Context<'_>) -> usize {
+        let (namespace, present) = (self.layout.0, generation(self.layout.0, cx));
+        if std::mem::replace(&mut self.layout.1, present) != present {
+            // After a split or a merge, any shard may have the writes.
+            self.targets = cx.table.shards_of(namespace).map(|shard| (shard.id, None)).collect();
+            self.feed_numbers.clear();
+            return 0;
+        }
         let reached = self.targets.iter().enumerate().map(|(at, (shard, index))| {
             let leaders = answers
                 .iter()

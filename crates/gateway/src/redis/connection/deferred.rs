@@ -172,7 +172,10 @@ impl ConnectionState {
             }
             Then::Wait(wait) => match wait.observe(&answers, cx) {
                 Some(reply) => reply,
-                None => return false,
+                None => {
+                    gather.query = Query::Progress(wait.shards());
+                    return false;
+                }
             },
         };
         gather.place(reply, replies);

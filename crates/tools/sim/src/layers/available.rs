@@ -69,6 +69,17 @@ impl Setup {
     }
 }
 
+/// What a fault of the kind `Merge` does in these plans. Only a resize merges shards that are too large for one entry.
+pub(crate) fn merge(map: &ClusterMap, dice: u64) -> Option<AdminCommand> {
+    let (id, record) = map.namespace(Convergence::NAMESPACE).filter(|(_, record)| record.layout == Layout::Sharded)?;
+    if (dice >> 32).is_multiple_of(4) {
+        return Some(AdminCommand::Resize { name: record.name.clone(), shards: 1 + (dice % 2) as u16 });
+    }
+    let shards = map.shards.iter().filter(|(_, shard)| map.parent_of(shard.namespace) == id && shard.slots.start > 0);
+    let shards = Vec::from_iter(shards.map(|(shard, _)| *shard));
+    shards.get(dice as usize % shards.len().max(1)).map(|shard| AdminCommand::Merge { shard: *shard })
+}
+
 pub(super) fn adapt(plan: &mut Plan, rng: &mut Rng) {
     let setup = Setup::of(plan);
     super::leave_to_scenario(plan);
@@ -85,5 +96,6 @@ pub(super) fn adapt(plan: &mut Plan, rng: &mut Rng) {
     }
     if setup.shards.is_some() {
         plan.draw_series(&[Kind::Split], rng);
+        plan.draw_series(&[Kind::Merge], rng);
     }
 }

@@ -8,7 +8,7 @@
 //! The oracle takes only timing from the product: which elements a page names, whether background work is left, and when a sweep
 //! deletes an expired key or a deadline.
 //!
-//! Not here: splits, and the leader's handling of pulls. The layer `available` has those.
+//! Not here: splits and merges of shards, and the leader's handling of pulls. The layer `available` has those.
 
 mod conclusion;
 mod operation;

@@ -34,6 +34,7 @@ pub fn command(map: &ClusterMap, plan: &Plan, fault: Fault) -> Option<AdminComma
             let SlotRange { start, end } = record.slots;
             AdminCommand::Split { shard, at: Some(start + 1 + (dice >> 32) as u16 % (end - start).max(1)) }
         }),
+        Kind::Merge if plan.layer == Some(Layer::Available) => crate::layers::available::merge(map, dice),
         Kind::Merge => {
             pick(&|record| has_slots(record) && record.slots.start > 0).map(|(shard, _)| AdminCommand::Merge { shard })
         }

@@ -71,11 +71,12 @@ pub fn cases(map: &ClusterMap, plan: &Plan, counts: &Counts) -> Cases {
     let sites =
         Vec::from_iter(id.and_then(|id| map.sites(id)).into_iter().flat_map(|sites| sites.members.keys().copied()));
     let (has_several, has_removed) = (sites.len() > 1, counts.of(crate::Kind::NamespaceDeleted) > 0);
-    let is_split = sites.iter().flat_map(|site| map.shards_of(*site)).any(|(_, shard)| shard.split_off);
+    let shards = || sites.iter().flat_map(|site| map.shards_of(*site)).map(|(_, shard)| shard);
     let cases = [
         ("sites of one replica", has_several && setup.replicas == 1),
         ("sites of three replicas", has_several && setup.replicas > 1),
-        ("sites with split shards", has_several && is_split),
+        ("sites with split shards", has_several && shards().any(|shard| shard.split_off)),
+        ("sites with merged shards", has_several && shards().any(|shard| shard.grown)),
         ("strong namespace converted", has_several && setup.is_converted),
         ("site removed gracefully", has_removed && setup.expendable.is_none()),
         ("site removed by force", has_removed && setup.expendable.is_some()),

@@ -25,6 +25,7 @@ use crate::replica::{AppliedState, Context, Proposer, Step, WaitReason};
 use cluster::{AdminCommand, Feature, Handoff, MergePayload, Merging};
 use command::SlotRange;
 use state::merge::{self, Receipt, Received};
+use state::sites::Status;
 use state::split::Mark;
 use stdx::{Mono, ShardId};
 use storage::{Batch, EngineError};
@@ -215,6 +216,7 @@ impl Merge {
         cx: &mut Context<'_, R>,
     ) -> Step {
         let batch = match self.halt.take_if(|halt| proposer.is_idle() && !matches!(halt, Halt::Logged)) {
+            Some(Halt::Retire(_)) if !is_site_ready(proposer, cx) => None,
             Some(Halt::Retire(number)) => self.retirement(extent, number, config, cx.state)?,
             Some(Halt::RecordSlots) if cx.state.slots.is_none() => {
                 self.halt = Some(Halt::Logged);
@@ -278,6 +280,9 @@ impl Merge {
         if open_transactions(state)?.prepared.iter().any(|(_, locks)| locks.is_whole) {
             return Ok(None);
         }
+        if !site_allows(proposer, cx, Status::can_merge_shards) {
+            return Ok(None);
+        }
         // `Ready` may have come from an earlier leader, and a flush may have followed the last part.
         let copy = merge::completed_copy(&payload.records);
         if !merge::holds_copy(&store.read(), payload.number, copy)? {
@@ -315,6 +320,18 @@ impl Merge {
     }
 }
 
+/// Whether a shard that is part of a site can go on with a merge. One that nobody has asked for also waits for the other sites.
+pub(super) fn is_site_ready<R>(proposer: &Proposer<R>, cx: &Context<'_, R>) -> bool {
+    site_allows(proposer, cx, |status| {
+        status.can_merge_shards() && (status.is_confirmed() || cx.handle().is_resizing())
+    })
+}
+
+fn site_allows<R>(proposer: &Proposer<R>, cx: &Context<'_, R>, allows: impl Fn(&Status) -> bool) -> bool {
+    let is_site = || cx.handle().map().is_some_and(|map| map.sites(cx.handle().namespace).is_some());
+    proposer.overlay.site_status().map_or_else(|| !is_site(), |status| allows(&status))
+}
+
 /// The merge in which this shard is to retire, unless its log has closed it: the map here may be stale.
 fn open_merging(extent: &Extent, state: &AppliedState) -> Result<Option<Merging>, EngineError> {
     let Some(merging) = extent.merging else { return Ok(None) };
@@ -350,7 +367,7 @@ fn drop_copy<R: Clone>(proposer: &mut Proposer<R>, cx: &mut Context<'_, R>) {
 }
 
 /// Repeats the messages that a merge's state implies, to the system shard and the neighbour.
-pub(super) fn remind<R>(extent: &Extent, evaluates: bool, cx: &mut Context<'_, R>) -> Step {
+pub(super) fn remind<R>(extent: &Extent, is_ready: bool, cx: &mut Context<'_, R>) -> Step {
     let (state, store) = (cx.state, &cx.state.store);
     let end = |shard: ShardId, number, merged| AdminCommand::EndMerge { shard: shard.0, number, merged };
     if let Some(Merging { number, .. }) = extent.merging
@@ -361,7 +378,7 @@ pub(super) fn remind<R>(extent: &Extent, evaluates: bool, cx: &mut Context<'_, R
     let Some(Absorbed { shard, number, .. }) = extent.absorbs else { return Ok(()) };
     if open_absorbed(extent, state)?.is_none() {
         cx.send(ShardId::SYSTEM, end(shard, number, true));
-    } else if evaluates && (merge::can_absorb(&store.read())? || Received::read(&store.read())?.is_some()) {
+    } else if is_ready && (merge::can_absorb(&store.read())? || Received::read(&store.read())?.is_some()) {
         cx.send(shard, Handoff::Ready { number });
     }
     Ok(())

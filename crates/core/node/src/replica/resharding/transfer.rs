@@ -1,5 +1,6 @@
 //! Sends the copy of a split or of a large merge, pauses requests for its last part, and logs the handover.
 
+use super::merge::is_site_ready;
 use super::{Others, REMIND, RESEND, Resharding, encode_records};
 use crate::replica::transactions::{has_prepare_records, open_transactions};
 use crate::replica::{AppliedState, Context, Proposer, Step};
@@ -155,8 +156,10 @@ impl Resharding {
         };
         let is_idle = proposer.is_idle();
         let has_failed = giving.tries >= TRIES_MAX || cx.now.since(giving.heard_at) >= self.config.timeout;
+        let waits_for_site = || target.merge.is_some() && !cx.state.is_retired() && !is_site_ready(proposer, cx);
         match giving.pace {
             Pace::Given => {}
+            Pace::Complete { .. } if waits_for_site() => giving.go_on(cx.now),
             Pace::Paused { until } | Pace::Complete { until } if cx.now >= until => giving.go_on(cx.now),
             Pace::Complete { .. } if has_prepare_records(cx.handle()) || has_open_commits(target, cx.state)? => {
                 giving.go_on(cx.now)
