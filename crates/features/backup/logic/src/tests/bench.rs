@@ -45,7 +45,8 @@ fn leader(shard: ShardId) -> NodeId {
 
 impl Bench {
     pub fn new() -> Bench {
-        let record = |region: &str| NodeRecord { region: region.into(), ..NodeRecord::at("n", [1, 2, 3, 4, 5]) };
+        let record =
+            |region: &str| NodeRecord { region: region.into(), engine: 1, ..NodeRecord::at("n", [1, 2, 3, 4, 5]) };
         let mut map = bootstrap([(1, record("us")), (2, record("eu")), (3, record("eu"))].into(), 1);
         map.cluster_version = ClusterVersion::LATEST;
         let bench = Bench {
