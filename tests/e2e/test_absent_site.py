@@ -4,6 +4,7 @@ import json
 import os
 import re
 import subprocess
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -155,3 +156,30 @@ def test_metered_traffic_is_what_the_links_carry(regions):
     assert total > 2 * 150 * 100_000
     proc.wait_for("the usage records", lambda: metered() > 0.9 * total, every=0.2)
     assert metered() < 1.1 * (carried() - before)
+
+
+def test_an_idempotency_key_is_recorded_in_a_cut_off_site(regions):
+    eu, us, _ = regions.nodes
+    create(eu, "orders")
+
+    def post(node, key, *commands, namespace="orders", scope="site"):
+        headers = {"Idempotency-Key": key, "Polder-Idempotency-Scope": scope}
+        body = {"namespace": namespace, "commands": [command.split() for command in commands]}
+        status, answer = call(node, "POST", "/data/redis", body, headers)
+        return answer["replies"] if status == 200 else answer["error"]["code"]
+
+    with regions.cut("us"):
+        with ThreadPoolExecutor(8) as pool:
+            answers = list(pool.map(lambda _: post(us, "first", "INCR n", "INCRBYFLOAT f 0.5"), range(8)))
+        assert answers == [[1, "0.5"]] * 8
+        assert post(us, "first", "INCR other") == "idempotency_key_reused"
+        assert [post(us, "read", "INCR n", "GET n") for _ in range(2)] == [[2, "2"], "response_not_stored"]
+        assert post(us, "refused", "RPUSH list 1")[0]["error"].startswith("NOMERGE")
+    synchronize(log_in(eu, "orders"), log_in(us, "orders"))
+    assert post(eu, "first", "INCR n", "INCRBYFLOAT f 0.5") == [1, "0.5"]
+    assert post(eu, "new", "INCR n", namespace="orders@us") == [3]
+    assert post(eu, "new", "INCR n", namespace="default") == post(eu, "new", "INCR n", scope="eu") == "invalid_argument"
+    with log_in(us, "orders") as connection:
+        records = connection.call("KEYS", "polder:idempotency:*")
+        assert len(records) >= 3
+        assert all(0 < connection.call("TTL", record) <= 86_400 for record in records)

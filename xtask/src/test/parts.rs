@@ -359,6 +359,7 @@ pub const PARTS: &[Part] = &[
     long("traces-mixed", Py("traces mixed"), &[OtlpMessages, Binary, Released("c818b2e")], "tracing beside a node that has none"),
     long("upgrade", Py("upgrade"), &[Binary, Released("e420d3f3")], "a rolling upgrade from the last release, under load"),
     long("upgrade-clocks", Cases("test_upgrade_clocks.py"), &[Faketime, Binary, Released("291a39f8")], "an upgrade heals shards whose time is ahead"),
+    long("upgrade-sites", Cases("test_upgrade_sites.py"), &[PythonClients, Binary, Released("e420d3f3")], "sites of the last release upgrade with unmerged writes"),
     long("upgrade-first", Py("upgrade"), &[Binary, Released("c818b2e")], "a rolling upgrade from the first release"),
     long("upgrade-second", Py("upgrade"), &[Binary, Released("291a39f8")], "a rolling upgrade from the second release"),
 ];

@@ -21,6 +21,8 @@ pub const CONSISTENCY_TOKEN_HEADER: &str = "polder-consistency-token";
 pub const INDEX_HEADER: &str = "polder-index";
 /// Makes a request run at most once.
 pub const IDEMPOTENCY_KEY_HEADER: &str = "idempotency-key";
+/// With the value `site`, an idempotency key is recorded in the site that serves the request.
+pub const IDEMPOTENCY_SCOPE_HEADER: &str = "polder-idempotency-scope";
 /// Marks the stored response of an earlier request with the same idempotency key.
 pub const REPLAYED_HEADER: &str = "idempotent-replayed";
 

@@ -78,7 +78,8 @@ pub use cost::{
 pub use data::{
     Argument, Blob, COMMANDS_MAX, CONSISTENCY_HEADER, CONSISTENCY_TOKEN_HEADER, DataNamespace, DataNamespaceList,
     ETCD_PAGE_MAX, EtcdDelete, EtcdEntry, EtcdPage, EtcdPut, EtcdRange, EtcdRevision, IDEMPOTENCY_KEY_BYTES_MAX,
-    IDEMPOTENCY_KEY_HEADER, INDEX_HEADER, REPLAYED_HEADER, REPLY_BYTES_MAX, RedisReply, RedisRequest, RedisResponse,
+    IDEMPOTENCY_KEY_HEADER, IDEMPOTENCY_SCOPE_HEADER, INDEX_HEADER, REPLAYED_HEADER, REPLY_BYTES_MAX, RedisReply,
+    RedisRequest, RedisResponse,
 };
 pub use doctor::{Finding, Findings, Severity};
 pub use encryption::{DataKeyStatus, EncryptionStatus, RotateKeys};

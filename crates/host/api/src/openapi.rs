@@ -93,6 +93,10 @@ fn operation(spec: &Spec, requests: &mut SchemaGenerator, responses: &mut Schema
 fn data_headers() -> Value {
     let headers = [
         (crate::IDEMPOTENCY_KEY_HEADER, "Makes the request run at most once. A repeat gets the stored response."),
+        (
+            crate::IDEMPOTENCY_SCOPE_HEADER,
+            "Where that key is recorded: `cluster`, or `site` in an available namespace.",
+        ),
         (crate::CONSISTENCY_HEADER, "The level of reads: `linearizable`, `session`, `bounded:MS` or `eventual`."),
         (crate::CONSISTENCY_TOKEN_HEADER, "The consistency token of an earlier response."),
     ];

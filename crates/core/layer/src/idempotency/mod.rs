@@ -36,13 +36,13 @@ pub const RESPONSE_BYTES_MAX: usize = 256 << 10;
 /// How often work that takes long shows that its node is alive.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(2);
 /// A claim whose latest heartbeat is older counts as abandoned. It outlasts a failover and a write that times out.
-const ABANDONED_AFTER: Duration = Duration::from_secs(10);
+pub const ABANDONED_AFTER: Duration = Duration::from_secs(10);
 /// How long a repeat waits for the request that is running.
-const REPEAT_WAIT: Duration = Duration::from_secs(2);
+pub const REPEAT_WAIT: Duration = Duration::from_secs(2);
 /// How long a write is repeated while the keyspace is unavailable.
 const RETRY_LIMIT: Duration = Duration::from_secs(8);
 /// The pause between two attempts, or two reads of a running request.
-const PAUSE: Duration = Duration::from_millis(50);
+pub const PAUSE: Duration = Duration::from_millis(50);
 /// The records that one transaction removes. Each takes three of the keyspace's 128 operations.
 const SWEEP_RECORDS: usize = 32;
 
@@ -79,7 +79,7 @@ pub enum Refusal {
     )]
     OutcomeUnknown,
     /// An earlier call finished with a response above [`RESPONSE_BYTES_MAX`], or [`drop_responses`] has removed it.
-    #[error("the request with this idempotency key has run, but its response was too large to store, or was erased")]
+    #[error("the request with this idempotency key has run, but its response could not be stored, or was erased")]
     ResponseNotStored,
     /// The key could not be claimed or read.
     #[error("the idempotency key cannot be recorded, so the request was not run: {0}")]

@@ -36,6 +36,18 @@ impl Request {
         Request { id, fingerprint: digest(content), owner }
     }
 
+    /// The digest of its key, in hexadecimal.
+    #[must_use]
+    pub fn id(&self) -> &str {
+        &self.id
+    }
+
+    /// The digest of its content.
+    #[must_use]
+    pub fn fingerprint(&self) -> [u8; 32] {
+        self.fingerprint
+    }
+
     pub(super) fn record_key(&self) -> String {
         record_key(&self.id)
     }

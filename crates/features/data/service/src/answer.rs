@@ -16,6 +16,11 @@ pub fn encode(headers: &[(&str, String)], body: &RedisResponse) -> Bytes {
     bytes.into()
 }
 
+/// The body of an encoded response.
+pub fn body(answer: &[u8]) -> Option<RedisResponse> {
+    serde_json::from_slice(answer.rsplit(|byte| *byte == b'\n').next()?).ok()
+}
+
 /// The response. `held` is dropped once its body has been sent.
 pub fn to_response(mut answer: Bytes, held: impl Send + 'static) -> Result<Response, Error> {
     let malformed = || Error::new(ErrorCode::Internal, "the stored response cannot be decoded");

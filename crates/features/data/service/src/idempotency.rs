@@ -1,7 +1,7 @@
 //! The header `Idempotency-Key`, and the tasks that remove expired records and measure the others. The protocol is [`layer::idempotency`].
 
 use super::invalid;
-use api::{Error, ErrorCode, IDEMPOTENCY_KEY_BYTES_MAX, IDEMPOTENCY_KEY_HEADER};
+use api::{Error, ErrorCode, IDEMPOTENCY_KEY_BYTES_MAX, IDEMPOTENCY_KEY_HEADER, IDEMPOTENCY_SCOPE_HEADER};
 use axum::http::HeaderMap;
 use cluster::{NamespaceId, Resource};
 use host::layers::{LayerNamespace, Layers};
@@ -28,6 +28,26 @@ pub fn key_of(headers: &HeaderMap) -> Result<Option<&[u8]>, Error> {
         return Err(invalid(format!("send one Idempotency-Key of 1 to {IDEMPOTENCY_KEY_BYTES_MAX} bytes")));
     }
     Ok(Some(key))
+}
+
+/// Where a key is recorded.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Scope {
+    /// In the namespace `idempotency`.
+    Cluster,
+    /// In the site that serves the request.
+    Site,
+}
+
+impl Scope {
+    pub fn of(headers: &HeaderMap) -> Result<Scope, Error> {
+        match Vec::from_iter(headers.get_all(IDEMPOTENCY_SCOPE_HEADER))[..] {
+            [] => Ok(Scope::Cluster),
+            [scope] if scope.as_bytes().eq_ignore_ascii_case(b"cluster") => Ok(Scope::Cluster),
+            [scope] if scope.as_bytes().eq_ignore_ascii_case(b"site") => Ok(Scope::Site),
+            _ => Err(invalid("send one Polder-Idempotency-Scope: `cluster` or `site`")),
+        }
+    }
 }
 
 pub fn to_error(refusal: Refusal) -> Error {

@@ -9,6 +9,7 @@ mod consistency;
 mod etcd;
 mod idempotency;
 mod redis;
+mod site_records;
 
 use ::etcd::authpb::permission::Type;
 use access::User;

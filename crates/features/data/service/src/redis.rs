@@ -2,7 +2,8 @@
 
 use super::commands::Commands;
 use super::consistency::Choice;
-use super::{answer, encode, idempotency, invalid};
+use super::idempotency::{self, Scope};
+use super::{answer, encode, invalid, site_records};
 use crate::Data;
 use access::{Identity, User};
 use api::{Error, ErrorCode, REPLAYED_HEADER, REPLY_BYTES_MAX, RedisReply, RedisRequest, RedisResponse};
@@ -29,6 +30,9 @@ const RUNNING_MAX: usize = 256;
 const BLOCKING_MAX: usize = 128;
 /// How long a request waits for a permit before it is refused.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The commands that answer with a number in a string.
+const FLOAT_INCREMENTS: [&str; 3] = ["incrbyfloat", "hincrbyfloat", "zincrby"];
 
 /// The limits on concurrent requests.
 pub struct Capacity {
@@ -87,11 +91,13 @@ pub async fn run(
             "a blocking command that takes elements needs the header Idempotency-Key, so that a repeat can fetch a lost response",
         ));
     }
+    let scope = Scope::of(head.headers())?;
     let keyed = key.map(|key| (layers.clone(), job.identify(user, key)));
     let permit = capacity.acquire(job.commands.blocking().next().is_some()).await?;
     // A task of its own, because this future is dropped if the client leaves.
     let served = tasks::spawn("data-request", async move {
         let outcome = match keyed {
+            Some((_, request)) if scope == Scope::Site => Box::pin(job.run_once_in_site(&request)).await?,
             Some((layers, request)) => Box::pin(job.run_once(&layers, &request)).await?,
             None => Outcome::Fresh(job.execute().await),
         };
@@ -151,13 +157,43 @@ impl Job {
     async fn run_once(&self, layers: &Layers, request: &once::Request) -> Result<Outcome<Harmless>, Error> {
         // Only a caller who may enter the namespace claims a key or gets a stored response.
         run_batch(self.node.clone(), self.batch(Vec::new())).await.map_err(|reply| refusal(&reply))?;
-        let records = layers.open(once::NAMESPACE).await.map_err(|error| idempotency::to_error(error.into()))?;
+        let records = layers.open(once::NAMESPACE).await.map_err(|error| self.to_error(error.into()))?;
         let keyspace = records.keyspace();
         if let Err(full) = idempotency::check_room(&self.node, &records, self.namespace_id()) {
             let is_repeat = once::is_recorded(&keyspace, request).await;
             is_repeat.map_err(|error| idempotency::to_error(error.into()))?.then_some(()).ok_or(full)?;
         }
-        once::run_once(&keyspace, request, self.execute()).await.map_err(idempotency::to_error)
+        once::run_once(&keyspace, request, self.execute()).await.map_err(|refusal| self.to_error(refusal))
+    }
+
+    fn to_error(&self, refusal: once::Refusal) -> Error {
+        let mut error = idempotency::to_error(refusal);
+        if error.code == ErrorCode::Unavailable && self.node.shared.table().map.sites(self.namespace_id()).is_some() {
+            error.message += "; with the header Polder-Idempotency-Scope: site, a request needs only its own site";
+        }
+        error
+    }
+
+    async fn run_once_in_site(mut self, request: &once::Request) -> Result<Outcome<Harmless>, Error> {
+        let name = site_records::Site::call(&self, vec![["POLDER", "SITE"].map(Bytes::from).into_iter().collect()]);
+        let Some(Reply::Bulk(site)) = name.await?.pop() else {
+            return Err(invalid("Polder-Idempotency-Scope: site needs a namespace with sites"));
+        };
+        // The record and the commands must reach the same site.
+        if !self.namespace.contains('@') {
+            self.namespace = format!("{}@{}", self.namespace, String::from_utf8_lossy(&site));
+        }
+        site_records::run_once(&self, request, self.execute(), |answer| self.has_no_values(answer)).await
+    }
+
+    /// Whether a response has only numbers and statuses. No erasure would find other data in a site's record.
+    fn has_no_values(&self, answer: &[u8]) -> bool {
+        let is_sum = |line: &Args| FLOAT_INCREMENTS.iter().any(|name| line[0].eq_ignore_ascii_case(name.as_bytes()));
+        let Some(RedisResponse { replies }) = answer::body(answer).filter(|_| answer.len() <= once::RESPONSE_BYTES_MAX)
+        else {
+            return false;
+        };
+        replies.iter().zip(&self.commands.lines).all(|(reply, line)| is_sum(line) || !has_string(reply))
     }
 
     fn batch(&self, stages: Vec<Vec<Args>>) -> Batch {
@@ -208,6 +244,28 @@ impl Job {
         let queried = received.get(count + usize::from(is_transaction)..).unwrap_or_default();
         let headers = self.choice.as_ref().map(|choice| choice.report(queried, count, self.commands.has_plain_read()));
         answer::encode(&headers.unwrap_or_default(), &RedisResponse { replies })
+    }
+}
+
+impl site_records::Site for Job {
+    async fn call(&self, commands: Vec<Args>) -> Result<Vec<Reply>, Error> {
+        let count = commands.len();
+        let replies = run_batch(self.node.clone(), self.batch(vec![commands])).await;
+        let Replies { received, failure } = replies.map_err(|reply| refusal(&reply))?;
+        let mut error = match received.iter().find(|reply| reply.is_error()) {
+            None if received.len() == count => return Ok(received),
+            None => Error::new(ErrorCode::Unavailable, failure.unwrap_or_default()),
+            Some(reply) => refusal(reply),
+        };
+        error.message.insert_str(0, "the idempotency key cannot be recorded in the site, so the request was not run: ");
+        Err(error)
+    }
+}
+
+fn has_string(reply: &RedisReply) -> bool {
+    match reply {
+        RedisReply::Array(items) => items.iter().any(has_string),
+        other => matches!(other, RedisReply::Bulk(_)),
     }
 }
 
