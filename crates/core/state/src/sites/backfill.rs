@@ -14,6 +14,13 @@ use crate::records::{Kind, Name, Record};
 use crate::reply::Outcome;
 use crate::sweep::living;
 
+/// Ends the backfill of an empty shard before its first command. A backfill would record that command's increment as a value, which
+/// does not add up with those of other sites.
+pub(super) fn skip_if_empty(ctx: &mut Ctx<'_>) -> Outcome<()> {
+    let is_empty = records::scan(ctx, &[Kind::Tag as u8], &[Kind::Meta as u8 + 1], 0)?.next.is_none();
+    if is_empty { step(ctx, 1).map(drop) } else { Ok(()) }
+}
+
 /// Returns whether more can be done.
 pub(super) fn step(ctx: &mut Ctx<'_>, max: usize) -> Outcome<bool> {
     let Some(before) = ctx.staging()?.site().progress.backfill.clone() else { return Ok(false) };

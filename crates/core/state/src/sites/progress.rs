@@ -1,5 +1,6 @@
 //! A shard's state as part of a site: the list of sites, its cursors in their feeds, and the numbering of its own feed.
 
+use super::backfill;
 use super::branches::Branches;
 use super::horizon::Horizon;
 use super::records::{NUMBERING_KEY, PROGRESS_KEY, epoch_key, lapsed_start};
@@ -167,7 +168,7 @@ impl Link {
     /// One link for this one and that of the next slots, if both have read the same state of a feed to its end.
     fn extended_by(&self, next: &Link) -> Option<Link> {
         let (own, theirs) = self.report.zip(next.report)?;
-        let position = |link: &Link, report: Report| (link.site, link.cursor, link.complete, report.version);
+        let position = |link: &Link, report: Report| (link.site, link.cursor.number, link.cursor.seen, link.complete, report.version);
         let is_same = position(self, own) == position(next, theirs) && self.complete == self.cursor.number;
         (is_same && self.slots.end + 1 == next.slots.start).then(|| Link {
             slots: Slots { end: next.slots.end, ..self.slots },
@@ -478,7 +479,8 @@ impl Staging<'_> {
 }
 
 pub(super) fn adopt(ctx: &mut Ctx<'_>, membership: &Membership) -> Outcome<()> {
-    if !ctx.journal.is_recording() {
+    let is_new = !ctx.journal.is_recording();
+    if is_new {
         let slots = split::held(ctx.staging()?)?.map_or(membership.slots, Slots::from);
         let (membership, backfill) = (Membership { slots, ..Membership::default() }, Some(Backfill::default()));
         let progress = Progress { membership, backfill, last_slot: slots.end, ..Progress::default() };
@@ -499,5 +501,5 @@ pub(super) fn adopt(ctx: &mut Ctx<'_>, membership: &Membership) -> Outcome<()> {
             progress.is_rolled_back = false;
         });
     }
-    Ok(())
+    if is_new { backfill::skip_if_empty(ctx) } else { Ok(()) }
 }
