@@ -203,6 +203,7 @@ ROWS = {
     "resize": grown.growing,
     "sites": sites.requests,
     "sites-catch-up": sites.catching_up,
+    "sites-absent": sites.absence,
     "plan": plan,
     "coordination": coordination.rows,
     "registry-writes": discovery.writes,

@@ -19,7 +19,7 @@ SECTIONS = [
     ),
     page.Section("backups", ("backups", "standby"), HEADINGS),
     page.Section("grown", ("grown", "grown-nodes", "resize"), HEADINGS),
-    page.Section("sites", ("sites", "sites-catch-up"), HEADINGS),
+    page.Section("sites", ("sites", "sites-catch-up", "sites-absent"), HEADINGS),
     page.Section("patterns", ("patterns",), HEADINGS),
     page.Section("large", ("cold", "large-values", "reclaim"), HEADINGS),
     page.Section("data", ("memory", "idle", "reopen", "structures", "depth", "delete", "coordination"), HEADINGS),

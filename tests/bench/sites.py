@@ -17,10 +17,11 @@ FAR_MS = 150
 BUDGET_MIB = 1024
 CHANGED_KEYS = 10_000
 CATCH_UP_SECONDS = 600
+PIPELINE = 1000
 
 
-def create(system: sites.Regions, name: str, replicas: int) -> SimpleNamespace:
-    """Creates `strong` or `available`, and returns its port at the leader in eu."""
+def create(system: sites.Regions, name: str, replicas: int, places: tuple[str, ...] = ("eu", "us")) -> SimpleNamespace:
+    """Creates `strong` or an available namespace, and returns its port at the leader in eu."""
     node, port = system.nodes[0], proc.free_base_port(list(range(system.count)))
     if name == "strong":
         succeeds(
@@ -38,7 +39,7 @@ def create(system: sites.Regions, name: str, replicas: int) -> SimpleNamespace:
             port,
         )
     else:
-        sites.create(node, name, "--port", port, replicas=replicas)
+        sites.create(node, name, "--port", port, sites=places, replicas=replicas)
     system.settle()
     return SimpleNamespace(port=port + system.wait_leader(name), remote=port + 1, pids=system.pids)
 
@@ -131,3 +132,39 @@ def catching_up(bench: Bench) -> Iterator[Result]:
             system.link("cut", "us")
             generators.redis_benchmark(site, "set", 64, keys, 16, keys=CHANGED_KEYS)
             yield heal(f"Then with {keys:,} writes to {CHANGED_KEYS:,} keys")
+
+
+def absence(bench: Bench) -> Iterator[Result]:
+    """Sites of one replica in three regions. While ap is cut off, keys expire in one of two namespaces."""
+    with sites.Regions(environment={"POLDER_LIMITS_MEMORY_TOTAL": f"{BUDGET_MIB}MiB"}).start() as system:
+        aged, fresh = (create(system, name, 1, sites.REGIONS) for name in ("aged", "fresh"))
+        keys = bench.size(1_000_000)
+        system.link("cut", "ap")
+        expiring(aged.port, keys)
+        with Connection(aged.port) as connection:
+            proc.wait_for("the keys to expire", lambda: connection.call("DBSIZE") == 0, CATCH_UP_SECONDS, every=0.2)
+
+        def rate(side: SimpleNamespace) -> float:
+            for namespace in (aged, fresh):
+                catch_up(namespace.port)
+            return generators.redis_benchmark(side, "set", 64, bench.size(100_000)).rate
+
+        runs = [[rate(side) for side in (aged, fresh)] for _ in range(bench.runs)]
+        ours, peer = map(statistics.median, zip(*runs, strict=True))
+        peak = max(map(proc.peak_rss_bytes, system.pids())) >> 20
+        yield Result(
+            f"SET while a third site has missed {keys:,} expired keys",
+            f"{ours:,.0f}/s, peak {peak} MiB",
+            f"none missed: {peer:,.0f}/s",
+            f"{ours / peer:.2f} ×",
+            f"0.9 ×, ≤ {BUDGET_MIB} MiB",
+            ours >= 0.9 * peer and peak <= BUDGET_MIB,
+        )
+
+
+def expiring(port: int, keys: int) -> None:
+    """Writes keys that last 300 ms."""
+    with Connection(port, timeout=CATCH_UP_SECONDS) as connection:
+        for first in range(0, keys, PIPELINE):
+            commands = [("SET", f"expiring:{n}", "v" * 128, "PX", 300) for n in range(first, first + PIPELINE)]
+            assert set(connection.pipeline(commands)) == {"OK"}

@@ -101,6 +101,7 @@ def test_what_cannot_merge_is_refused_with_the_reason(regions):
         "SET k v NX": "--conditions site",
         "WATCH k": "--conditions site",
         "EVAL return(redis.call('APPEND','k','v')) 0": "inside a string",
+        "EVAL redis.call('EXISTS','k');redis.call('SET','k',1) 0": "found absent",
         "POLDER CONSISTENCY linearizable": "linearizable reads",
     }.items():
         with pytest.raises(ReplyError, match=f"NOMERGE.*{reason}"):

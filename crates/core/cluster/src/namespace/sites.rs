@@ -12,6 +12,7 @@ use super::{CLUSTER_SHARDS_MAX, Layout, NAMESPACES_MAX, NamespaceId, NamespaceRe
 use crate::admin_command::Refusal;
 use crate::map::{ClusterMap, NodeRecord, ShardRecord, Shards, serving};
 use crate::topology::Topology;
+use crate::version::Feature;
 use command::Consistency;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,6 +27,10 @@ pub struct Sites {
     pub version: u32,
     /// Whether conditional writes are allowed, and decided within a site.
     pub allows_conditions: bool,
+    /// Whether a script's test for an absent key counts as a condition. Sites of earlier releases go on running such scripts
+    /// until their rule for conditions is set. Needs [`Feature::ScriptConditions`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub checks_scripts: bool,
     /// Whether published messages reach the subscribers of all sites. Needs `Feature::SharedMessages`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub shares_messages: bool,
@@ -143,7 +148,8 @@ impl Sites {
 
     fn differs_from(&self, other: &Sites) -> bool {
         let states = |sites: &Sites| Vec::from_iter(sites.members.iter().map(|(id, site)| (*id, site.state)));
-        self.version == 0 || self.allows_conditions != other.allows_conditions || states(self) != states(other)
+        let rules = |sites: &Sites| (sites.allows_conditions, sites.checks_scripts);
+        self.version == 0 || rules(self) != rules(other) || states(self) != states(other)
     }
 }
 
@@ -233,7 +239,10 @@ impl ClusterMap {
         if let Some(level @ Consistency::Bounded(_)) = self.namespaces[&id].consistency {
             return refuse(format!("a namespace with sites cannot serve {level} reads"));
         }
-        sites_mut(&mut self.namespaces, id).configure(settings);
+        let (sites, sets_rule) =
+            (sites_mut(&mut self.namespaces, id), settings.sites.is_some() || settings.allows_conditions.is_some());
+        sites.configure(settings);
+        sites.checks_scripts |= sets_rule && self.cluster_version.allows(Feature::ScriptConditions);
         let moves = settings.replicas.is_some() || settings.regions.is_some() || settings.sites.is_some();
         if moves { self.topology().check_site_places(id) } else { Ok(()) }
     }

@@ -160,6 +160,22 @@ fn states(map: &ClusterMap, id: NamespaceId) -> Vec<(&str, SiteState)> {
 }
 
 #[test]
+fn sites_of_an_earlier_release_check_scripts_once_their_rule_is_set() {
+    let (mut map, id) = with_sites();
+    assert!(map.sites(id).unwrap().checks_scripts);
+    map.namespaces.get_mut(&id).unwrap().sites.as_mut().unwrap().checks_scripts = false;
+    let set = |map: &ClusterMap, settings| {
+        after(map, AdminCommand::SetNamespace { name: "carts".into(), settings }).sites(id).unwrap().clone()
+    };
+    assert!(!set(&map, NamespaceSettings { shares_messages: Some(true), ..Default::default() }).checks_scripts);
+    let rule = |allows| NamespaceSettings { allows_conditions: Some(allows), ..Default::default() };
+    let checking = set(&map, rule(false));
+    assert!(checking.checks_scripts && checking.version > map.sites(id).unwrap().version);
+    map.cluster_version = ClusterVersion(25);
+    assert!(!set(&map, rule(true)).checks_scripts);
+}
+
+#[test]
 fn a_namespace_outlives_its_first_site() {
     let ((map, id), remove) =
         (with_sites(), |site: &str| SiteChange::Remove { namespace: "carts".into(), site: site.into(), force: false });

@@ -107,7 +107,8 @@ impl NamespaceRecord {
     /// Makes the restored shards of namespace `id` its only site. All others are new, so no old data meets them.
     pub(super) fn begin_sites(&mut self, id: NamespaceId, settings: &NamespaceSettings) {
         let first = settings.sites.iter().flatten().next();
-        self.sites = first.map(|name| Sites::of(id, name));
+        let checks_scripts = self.sites.as_ref().is_some_and(|sites| sites.checks_scripts);
+        self.sites = first.map(|name| Sites { checks_scripts, ..Sites::of(id, name) });
         self.sites.iter_mut().for_each(|sites| sites.configure(settings));
     }
 

@@ -110,6 +110,8 @@ impl Feature {
     pub const MainSites: Feature = Feature::Version26;
     /// Pub/sub across the sites of a namespace. An earlier release would drop the setting.
     pub const SharedMessages: Feature = Feature::Version26;
+    /// Sites refuse conditions in scripts. An earlier release would drop the setting.
+    pub const ScriptConditions: Feature = Feature::Version26;
     /// Merges of the shards of a site.
     pub const SiteMerges: Feature = Feature::Version26;
     /// Join tokens that replace a member.

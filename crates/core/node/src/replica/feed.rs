@@ -232,6 +232,7 @@ impl Feed {
                 peers: peers.collect(),
                 slots: cx.handle().extent().slots.into(),
                 allows_conditions: sites.allows_conditions,
+                checks_scripts: sites.checks_scripts,
                 is_read_only: matches!(state, SiteState::Leaving | SiteState::Detached),
             };
             self.wants_sweep = true;

@@ -8,6 +8,7 @@ use crate::eviction::OUT_OF_MEMORY;
 use crate::parse::is;
 use crate::publish::publish;
 use crate::reply::{Outcome, Stop};
+use crate::sites::ReadKeys;
 use crate::stats::{DataStats, ExpiryCount};
 use access::User;
 use command::{Args, ChannelKind, Channels, Command, Flag, Reply, Slot, Trait, introspect, named, slot_of};
@@ -35,6 +36,8 @@ pub(super) struct Caller<'c, 'a> {
     pub(super) sharded: bool,
     /// In a sharded namespace, the slot of the script's keys; without keys it may use none.
     pub(super) slot: Option<Slot>,
+    /// What it has read, in a site that refuses conditions.
+    pub(super) read_keys: Option<ReadKeys>,
     /// Why the run was halted.
     pub(super) failure: Option<EngineError>,
 }
@@ -52,7 +55,7 @@ impl Host for Caller<'_, '_> {
         let outcome = match command.name() {
             "publish" | "spublish" => publish(self.ctx, self.served.as_ref(), &command),
             _ if dispatch::find(&command).is_none() => self.ask_server(&command),
-            _ => dispatch::run(self.ctx, &command),
+            _ => self.run(&command),
         };
         match outcome {
             Ok(reply) | Err(Stop::Reply(reply)) => Ok(reply),
@@ -74,6 +77,13 @@ impl Host for Caller<'_, '_> {
 }
 
 impl Caller<'_, '_> {
+    fn run(&mut self, command: &Command) -> Outcome {
+        if let Some(read_keys) = &mut self.read_keys {
+            read_keys.check(self.ctx, command)?;
+        }
+        dispatch::run(self.ctx, command)
+    }
+
     /// Parses a script's command, and checks that the script may run it.
     fn check(&mut self, words: Args) -> Result<Command, Reply> {
         let refuse = |line| Err(Reply::error(line));

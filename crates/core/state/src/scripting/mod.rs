@@ -282,8 +282,19 @@ fn run(ctx: &mut Ctx<'_>, scripts: &mut Scripts, target: Target<'_>, call: &Call
     let script = Script { sha, function, keys: call.keys, arguments: call.arguments, seed };
     let left = ctx.speculation.as_ref().map_or(limits, |speculation| speculation.begin_script(limits));
     ctx.deadline = left.time.map(|(limit, clock)| Deadline::after(limit, clock));
-    let mut caller =
-        Caller { ctx: &mut *ctx, served, user, writes, allow_oom, wrote: false, sharded, slot, failure: None };
+    let read_keys = crate::sites::ReadKeys::of_script(ctx).filter(|_| writes);
+    let mut caller = Caller {
+        ctx: &mut *ctx,
+        served,
+        user,
+        writes,
+        allow_oom,
+        wrote: false,
+        sharded,
+        slot,
+        read_keys,
+        failure: None,
+    };
     let ran = scripts.run(script, left, limits, &mut caller)?;
     let failure = caller.failure.take().filter(|error| *error != deadline::stopped());
     let deadline = ctx.deadline.take();

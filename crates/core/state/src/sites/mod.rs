@@ -18,6 +18,7 @@ mod absorption;
 mod backfill;
 mod branches;
 mod cells;
+mod conditions;
 mod digest;
 mod horizon;
 mod journal;
@@ -45,6 +46,7 @@ pub use tombstones::count_tombstones;
 pub use uses::KeyUse;
 
 pub(crate) use absorption::{absorb, expect_cells, has_only_own_cells, is_cell, visit_payload};
+pub(crate) use conditions::ReadKeys;
 pub(crate) use journal::{
     Journal, float_increment, incremented_score, keeps_expired_keys, note_flush, note_tag, record, run_command,
 };

@@ -88,6 +88,9 @@ pub struct Membership {
     /// Whether the site is leaving or detached.
     #[prost(bool, tag = "6")]
     pub is_read_only: bool,
+    /// Whether a script's test for an absent key counts as a condition.
+    #[prost(bool, tag = "7")]
+    pub checks_scripts: bool,
 }
 
 /// How far a shard has numbered its feed: the stored form of a [`Point`] of its lineage. Each leader begins an epoch.
@@ -168,7 +171,9 @@ impl Link {
     /// One link for this one and that of the next slots, if both have read the same state of a feed to its end.
     fn extended_by(&self, next: &Link) -> Option<Link> {
         let (own, theirs) = self.report.zip(next.report)?;
-        let position = |link: &Link, report: Report| (link.site, link.cursor.number, link.cursor.seen, link.complete, report.version);
+        let position = |link: &Link, report: Report| {
+            (link.site, link.cursor.number, link.cursor.seen, link.complete, report.version)
+        };
         let is_same = position(self, own) == position(next, theirs) && self.complete == self.cursor.number;
         (is_same && self.slots.end + 1 == next.slots.start).then(|| Link {
             slots: Slots { end: next.slots.end, ..self.slots },

@@ -18,6 +18,7 @@ fn join(shard: &mut Shard, site: u32) {
         peers: vec![3 - site],
         slots: SlotRange::ALL.into(),
         allows_conditions: true,
+        checks_scripts: true,
         is_read_only: false,
     };
     shard.lead(|b, on, env| b.adopt_sites(on, env, &membership)).unwrap();
@@ -150,6 +151,28 @@ fn a_result_that_cannot_merge_is_undone() {
     assert!(matches!(run(&mut sites[0], endless), Reply::Error(_)));
     converge(&mut sites);
     assert_eq!(contents(&mut sites[1]), before);
+}
+
+#[test]
+fn a_script_that_creates_a_key_which_it_found_absent_is_a_condition() {
+    let eval = |shard: &mut Shard, lines: &str| {
+        let calls = lines.split("; ").map(|line| format!("redis.call('{}')", line.replace(' ', "','")));
+        run(shard, &format!("EVAL \"{}\" 0", Vec::from_iter(calls).join(" ")))
+    };
+    for (allows_conditions, checks_scripts) in [(false, true), (true, true), (false, false)] {
+        let ([mut shard, _], slots) = (strong(1), SlotRange::ALL.into());
+        let membership =
+            Membership { site: 1, version: 3, slots, allows_conditions, checks_scripts, ..Membership::default() };
+        shard.lead(|b, on, env| b.adopt_sites(on, env, &membership)).unwrap();
+        let refuses = checks_scripts && !allows_conditions;
+        for lock in ["EXISTS k; SET k 1", "GET k; MSET j 1 k 1", "HEXISTS k me; DEL j; HINCRBY k me 1"] {
+            assert_eq!(is_refused(&eval(&mut shard, lock)), refuses, "{lock}");
+            assert_eq!(run(&mut shard, "DEL k"), Reply::Integer((!refuses).into()), "{lock}");
+        }
+        for other in ["GET n; INCR n; SET n 5", "GET n; SET n 6", "GET n; DEL n; SET n 7", "GET a; SUNIONSTORE b a"] {
+            assert_eq!(eval(&mut shard, other), Reply::Null, "{other}");
+        }
+    }
 }
 
 #[test]

@@ -13,6 +13,7 @@ fn a_pull_lingers_and_is_then_answered_with_applied_writes() {
         peers: [peer].into(),
         slots: SlotRange::ALL.into(),
         allows_conditions: false,
+        checks_scripts: false,
         is_read_only: false,
     };
     let mut asker = Bench::new(SHARD);
