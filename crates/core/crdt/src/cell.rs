@@ -65,8 +65,9 @@ impl Cell {
 
     /// Notes that the key was deleted. Its deadline stays, so that a concurrent increment or field still expires.
     pub fn delete_key(&mut self, dot: Dot) {
+        let deadline = self.deadline();
         self.remove();
-        match self.deadline() {
+        match deadline {
             Some(deadline) => self.deadlines.write(dot, TIME_OF_DELETION, Deadline::new(Some(deadline))),
             None => self.deadlines.remove(),
         }
@@ -153,10 +154,14 @@ impl Cell {
         self.counter.sum().map(|sum| winner.unwrap_or(0.0) + sum.to_float()).or(winner)
     }
 
-    /// The winning deadline.
+    /// The winning deadline. While no string needs its own, a later renewal of a newly created key beats that of its predecessor.
     #[must_use]
     pub fn deadline(&self) -> Option<u64> {
-        self.deadlines.winner()?.at
+        let winner = self.deadlines.winner()?;
+        let changed = winner.renewed.max(self.deadlines.time()?);
+        let later = self.deadlines.live_at(TIME_OF_CREATION).filter(|renewal| renewal.renewed > changed);
+        let latest = later.max_by_key(|renewal| (renewal.renewed, renewal.at));
+        latest.filter(|_| self.values.winner().is_none()).unwrap_or(winner).at
     }
 
     /// The winning value, for a store that keeps its bytes elsewhere. `None` if those bytes decide that it wins.

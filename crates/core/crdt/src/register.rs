@@ -130,6 +130,11 @@ impl<T: Value> Register<T> {
         self.0.iter().filter(|entry| !entry.is_removed).map(|entry| (entry.writer.dot(entry.number), &entry.value))
     }
 
+    /// The values with this time that are not removed.
+    pub fn live_at(&self, time: u64) -> impl Iterator<Item = &T> {
+        self.0.iter().filter(move |entry| !entry.is_removed && entry.time == time).map(|entry| &entry.value)
+    }
+
     pub fn join(&mut self, from: Writer, into: Writer) {
         if let Some(at) = self.0.iter().position(|entry| entry.writer == from) {
             let joined = Entry { writer: into, ..self.0.remove(at) };

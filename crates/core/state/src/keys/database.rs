@@ -83,7 +83,7 @@ fn check_mode(cmd: &Command) -> Outcome<()> {
 /// Empties a database. One that is empty already keeps its keyspace, so that repeating a flush costs nothing.
 fn flush(ctx: &mut Ctx<'_>, db: u16) -> Outcome<()> {
     if ctx.count_keys(db)? == 0 {
-        return if crate::sites::keeps_expired_keys(ctx)? { crate::sites::note_flush(ctx, db) } else { Ok(()) };
+        return crate::sites::note_empty_flush(ctx, db);
     }
     touch_watched(ctx, db)?;
     eviction::flushed(ctx, db)?;

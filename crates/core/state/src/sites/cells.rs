@@ -127,6 +127,17 @@ impl KeyCells {
         Ok(())
     }
 
+    /// The length of the longest value, also if the head keeps only its beginning.
+    pub fn longest_string(&mut self, ctx: &mut Ctx<'_>) -> Outcome<usize> {
+        let kept = self.head.longest_value();
+        if !self.lacks_string() {
+            return Ok(kept);
+        }
+        let (name, record) = self.record(ctx)?;
+        let value = record.map(|record| strings::Value::of(&name, record)).transpose()?;
+        Ok(value.map_or(0, |value| value.len()).max(kept))
+    }
+
     fn lacks_string(&mut self) -> bool {
         self.lapsed_at().is_none() && self.head.winner_mut().is_some_and(|kept| kept.len() == KEPT_BYTES)
     }

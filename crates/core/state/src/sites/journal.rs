@@ -328,14 +328,21 @@ pub(crate) fn keeps_expired_keys(ctx: &mut Ctx<'_>) -> Outcome<bool> {
     Ok(ctx.journal.is_recording() && ctx.staging()?.site().progress.keeps_expired_keys())
 }
 
-/// Logs the markers of a flushed database.
+/// Logs the markers of a flushed database: for its keys and its tags.
 pub(crate) fn note_flush(ctx: &mut Ctx<'_>, db: u16) -> Outcome<()> {
+    mark_flushed(ctx, [0, TAGS].map(|offset| u32::from(db) + offset))
+}
+
+/// The same for a database without visible keys. It keeps its tags, and loses only the keys that have lapsed.
+pub(crate) fn note_empty_flush(ctx: &mut Ctx<'_>, db: u16) -> Outcome<()> {
+    if keeps_expired_keys(ctx)? { mark_flushed(ctx, [db.into()]) } else { Ok(()) }
+}
+
+fn mark_flushed<const N: usize>(ctx: &mut Ctx<'_>, databases: [u32; N]) -> Outcome<()> {
     if ctx.journal.is_recording() {
         let site = ctx.staging()?.site();
         let dot = site.next_dot();
-        let markers = [0, TAGS]
-            .map(|offset| u32::from(db) + offset)
-            .map(|db| (db, Flush::new(dot, site.progress.flushes.get(&db))));
+        let markers = databases.map(|db| (db, Flush::new(dot, site.progress.flushes.get(&db))));
         ctx.staging()?.change_progress(|progress| progress.flushes.extend(markers));
     }
     Ok(())

@@ -48,7 +48,8 @@ pub use uses::KeyUse;
 pub(crate) use absorption::{absorb, expect_cells, has_only_own_cells, is_cell, visit_payload};
 pub(crate) use conditions::ReadKeys;
 pub(crate) use journal::{
-    Journal, float_increment, incremented_score, keeps_expired_keys, note_flush, note_tag, record, run_command,
+    Journal, float_increment, incremented_score, keeps_expired_keys, note_empty_flush, note_flush, note_tag, record,
+    run_command,
 };
 pub(crate) use progress::{Saved, Site};
 pub(crate) use tombstones::check_tombstones;

@@ -25,6 +25,8 @@ use storage::{EngineError, View};
 
 /// A page ends at this size, in bytes; one cell may exceed it.
 const PAGE_BYTES: usize = 256 << 10;
+/// An omitted value counts with this fraction of its size, because the asker may have to log it again.
+const OMITTED_VALUE_DIVISOR: usize = 16;
 /// For each cell that a page may hold, so many records of the feed are read. Most may be the asker's own changes.
 const SCANNED_PER_CELL: usize = 2;
 
@@ -338,6 +340,7 @@ fn read_cells(
                 let mut cells = KeyCells::read(ctx, progress, place.clone())?;
                 let is_abridged = cells.has_sent_values(complete);
                 if is_abridged {
+                    bytes += cells.longest_string(ctx)? / OMITTED_VALUE_DIVISOR;
                     cells.head.omit_values()
                 } else {
                     cells.load_string(ctx)?

@@ -118,6 +118,7 @@ fn put_chunked(ctx: &mut Ctx<'_>, name: &Name, old: Option<&Record>, head: Head,
     let reused = old.map(|old| Chunked::decode(name, old)).transpose()?.flatten();
     if let Some(mut chunked) = reused.filter(|chunked| chunked.is_reusable(value.len())) {
         chunked.overwrite(ctx, value)?;
+        ctx.journal.rewritten(name);
         return ctx.update(name, old, head, &[&chunked.encode()]);
     }
     let mut chunked = Chunked::create(ctx, name)?;

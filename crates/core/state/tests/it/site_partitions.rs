@@ -3,7 +3,7 @@
 use crate::sites::{contents, is_refused, run};
 use crate::support::{Pace, Shard, command};
 use command::{Reply, SlotRange};
-use privacy::Retention;
+use privacy::{Action, Request, Retention, Target};
 use prost::Message;
 use state::Layout;
 use state::records::Kind;
@@ -177,6 +177,62 @@ fn a_new_value_does_not_get_the_ttl_of_its_predecessor() {
     sites.exchange(&[US, AP]);
     sites.converge();
     assert_eq!([sites.run(US, "TTL otp"), sites.run(US, "TTL cfg")], [24, -1].map(Reply::Integer));
+}
+
+#[test]
+fn a_new_key_does_not_get_the_earlier_ttl_of_its_predecessor() {
+    for creation in ["INCR k", "HSET k f 1"] {
+        let mut sites = Sites::new();
+        sites.run(EU, "SET k 0 EX 60");
+        sites.converge();
+        sites.run(US, "EXPIRE k 5");
+        sites.wait(1_000);
+        ["DEL k", creation, "EXPIRE k 3600"].into_iter().for_each(|line| _ = sites.run(EU, line));
+        sites.wait(10_000);
+        sites.converge();
+        assert_eq!(sites.run(US, "TTL k"), Reply::Integer(3590), "{creation}");
+    }
+}
+
+#[test]
+fn a_large_string_that_is_overwritten_in_place_reaches_all_sites() {
+    let mut sites = Sites::new();
+    for (site, line) in [(EU, "SET k \"a\"*2000000"), (EU, "SET k \"b\"*2000000"), (US, "SET k \"c\"*2000000 EX 9")] {
+        assert_eq!(sites.run(site, line), Reply::OK);
+        let written = sites.run(site, "GETRANGE k 1999998 -1");
+        sites.exchange(&ALL);
+        assert_eq!(sites.run(AP, "GETRANGE k 1999998 -1"), written);
+    }
+}
+
+#[test]
+fn renewals_of_many_large_strings_arrive_in_several_pages() {
+    let mut sites = Sites::new();
+    (0..12).for_each(|key| _ = sites.run(EU, &format!("SET {key} \"v\"*1000000")));
+    sites.exchange(&ALL);
+    (0..12).for_each(|key| _ = sites.run(EU, &format!("EXPIRE {key} 600")));
+    assert!(sites.pull(US, EU).unwrap() < 1_000);
+    let renewed =
+        |sites: &mut Sites| (0..12).filter(|key| sites.run(US, &format!("TTL {key}")) == Reply::Integer(600)).count();
+    assert_eq!(renewed(&mut sites), 5);
+    sites.exchange(&ALL);
+    assert_eq!(renewed(&mut sites), 12);
+}
+
+#[test]
+fn all_sites_keep_the_tags_of_an_empty_database_that_is_flushed() {
+    let mut sites = Sites::new();
+    let (slots, patterns) = ((SlotRange::ALL.start, SlotRange::ALL.end), Vec::new());
+    let target = Target { site: None, shard: 1, namespace: String::new(), is_coordination: false, slots, patterns };
+    let request = Request { target, subject: "ann".to_owned(), action: Action::Tag(0, b"k".as_slice().into()) };
+    sites.0[EU].lead(|b, on, env| b.serve_subject(on, env, &request, None)).unwrap();
+    sites.converge();
+    sites.run(EU, "FLUSHDB");
+    sites.converge();
+    for site in &mut sites.0 {
+        site.settle();
+        assert_eq!(site.base.0.keys().filter(|key| key[0] == Kind::Tag as u8).count(), 1);
+    }
 }
 
 #[test]

@@ -139,8 +139,15 @@ impl KeyWrites {
         self.elements.keys().copied()
     }
 
+    /// Without a string that was set, the latest change counts if it is that of a newly created key.
     fn deadline(&self) -> Option<u64> {
-        *self.deadlines.winner()?
+        let is_set = self.elements.get(&STRING).is_some_and(|string| string.values.winner().is_some());
+        let first = self.deadlines.live().map(|(id, _)| (id.time, id.renewed)).max()?;
+        let of_new_keys = self.deadlines.live().filter(|(id, _)| id.time == CREATED);
+        match of_new_keys.map(|(id, deadline)| (id.renewed, *deadline)).max() {
+            Some((renewed, deadline)) if !is_set && renewed > first.0.max(first.1) => deadline,
+            _ => *self.deadlines.winner()?,
+        }
     }
 
     fn element(&mut self, element: Element) -> &mut ElementWrites {
@@ -313,7 +320,11 @@ impl Oracle {
             Operation::Copy(_) => source.iter().for_each(|source| writes.overwrite(author, source)),
             Operation::Put(kind, named, text) => {
                 writes.open(author, *kind, is_new);
+                let kept = writes.deadline();
                 named.iter().for_each(|member| writes.put(author, (*kind, *member), text));
+                if writes.deadline() != kept {
+                    writes.renew_deadline(author, kept);
+                }
             }
             Operation::Add(kind, member, by) => {
                 writes.open(author, *kind, is_new);

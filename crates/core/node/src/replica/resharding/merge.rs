@@ -280,7 +280,7 @@ impl Merge {
         if open_transactions(state)?.prepared.iter().any(|(_, locks)| locks.is_whole) {
             return Ok(None);
         }
-        if !site_allows(proposer, cx, Status::can_merge_shards) {
+        if !can_site_absorb(proposer, cx) {
             return Ok(None);
         }
         // `Ready` may have come from an earlier leader, and a flush may have followed the last part.
@@ -320,11 +320,16 @@ impl Merge {
     }
 }
 
-/// Whether a shard that is part of a site can go on with a merge. One that nobody has asked for also waits for the other sites.
+/// Whether a shard that is part of a site can retire. A merge that nobody has asked for also waits for the other sites.
 pub(super) fn is_site_ready<R>(proposer: &Proposer<R>, cx: &Context<'_, R>) -> bool {
     site_allows(proposer, cx, |status| {
         status.can_merge_shards() && (status.is_confirmed() || cx.handle().is_resizing())
     })
+}
+
+/// Whether a shard that is part of a site can take slots. It never waits for other sites, because their source may have retired.
+pub(super) fn can_site_absorb<R>(proposer: &Proposer<R>, cx: &Context<'_, R>) -> bool {
+    site_allows(proposer, cx, Status::can_merge_shards)
 }
 
 fn site_allows<R>(proposer: &Proposer<R>, cx: &Context<'_, R>, allows: impl Fn(&Status) -> bool) -> bool {

@@ -215,7 +215,7 @@ impl Resharding {
         let may_propose = others.reasons.is_empty() && !self.giving.as_ref().is_some_and(SlotTransfer::pauses);
         self.merge.step(&extent, &self.config, may_propose, proposer, cx)?;
         if cx.now >= self.remind_at {
-            merge::remind(&extent, self.evaluates(others) && merge::is_site_ready(proposer, cx), cx)?;
+            merge::remind(&extent, self.evaluates(others) && merge::can_site_absorb(proposer, cx), cx)?;
             self.remind_at = cx.now + REMIND;
             remind(self.evaluates(others), proposer, cx)?;
         }
