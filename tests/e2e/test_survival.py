@@ -64,7 +64,7 @@ def test_the_preview_has_the_latency_and_changes_nothing(system: Nodes) -> None:
         return [cost["leader_region"] for cost in costs if cost["round_trip_us"] is not None]
 
     proc.wait_for("the round trips of all regions", lambda: measured() == SPREAD, every=0.5)
-    code, said = system.admin(0, *"namespace create shop --layout single --survive region --dry-run".split())
+    code, said = system.admin(0, "namespace", "create", "shop", "--layout=single", "--survive=region", "--dry-run")
     assert code == 0 and "wait for a second region" in said, said
     goals = {one["name"]: one["survive"] for one in run(system, "namespace list")["namespaces"]}
     assert "shop" not in goals and goals["default"] == "zone"

@@ -43,7 +43,9 @@ class Mixed(Nodes):
         assert self.stop_node(index) == 0
 
     def wait_for_site(self, index: int) -> None:
-        proc.wait_for("a lone site", lambda: self.status(index) and self.get(index, "/readyz?namespace=carts")[0] == 200)
+        proc.wait_for(
+            "a lone site", lambda: self.status(index) and self.get(index, "/readyz?namespace=carts")[0] == 200
+        )
 
     def diverge(self) -> None:
         for index in range(self.count):
