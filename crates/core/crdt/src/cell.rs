@@ -158,8 +158,7 @@ impl Cell {
     #[must_use]
     pub fn deadline(&self) -> Option<u64> {
         let winner = self.deadlines.winner()?;
-        let changed = winner.renewed.max(self.deadlines.time()?);
-        let later = self.deadlines.live_at(TIME_OF_CREATION).filter(|renewal| renewal.renewed > changed);
+        let later = self.deadlines.live_at(TIME_OF_CREATION).filter(|new| (1..new.renewed).contains(&winner.renewed));
         let latest = later.max_by_key(|renewal| (renewal.renewed, renewal.at));
         latest.filter(|_| self.values.winner().is_none()).unwrap_or(winner).at
     }

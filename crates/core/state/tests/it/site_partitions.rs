@@ -195,6 +195,20 @@ fn a_new_key_does_not_get_the_earlier_ttl_of_its_predecessor() {
 }
 
 #[test]
+fn a_collection_that_is_replaced_as_a_whole_does_not_get_the_ttl_of_its_predecessor() {
+    for replacement in ["RENAME new k", "SUNIONSTORE k new", "COPY new k REPLACE"] {
+        let mut sites = Sites::new();
+        sites.run(EU, "SADD k old");
+        sites.converge();
+        ["SADD new member", replacement].into_iter().for_each(|line| _ = sites.run(EU, line));
+        sites.wait(1_000);
+        sites.run(US, "EXPIRE k 2");
+        sites.converge();
+        assert_eq!(sites.run(US, "TTL k"), Reply::Integer(-1), "{replacement}");
+    }
+}
+
+#[test]
 fn a_large_string_that_is_overwritten_in_place_reaches_all_sites() {
     let mut sites = Sites::new();
     for (site, line) in [(EU, "SET k \"a\"*2000000"), (EU, "SET k \"b\"*2000000"), (US, "SET k \"c\"*2000000 EX 9")] {

@@ -139,13 +139,13 @@ impl KeyWrites {
         self.elements.keys().copied()
     }
 
-    /// Without a string that was set, the latest change counts if it is that of a newly created key.
+    /// Without a string that was set, the renewal of a newly created key beats every earlier renewal.
     fn deadline(&self) -> Option<u64> {
         let is_set = self.elements.get(&STRING).is_some_and(|string| string.values.winner().is_some());
-        let first = self.deadlines.live().map(|(id, _)| (id.time, id.renewed)).max()?;
+        let (_, first) = self.deadlines.live().map(|(id, _)| (id.time, id.renewed)).max()?;
         let of_new_keys = self.deadlines.live().filter(|(id, _)| id.time == CREATED);
         match of_new_keys.map(|(id, deadline)| (id.renewed, *deadline)).max() {
-            Some((renewed, deadline)) if !is_set && renewed > first.0.max(first.1) => deadline,
+            Some((renewed, deadline)) if !is_set && first > 0 && renewed > first => deadline,
             _ => *self.deadlines.winner()?,
         }
     }

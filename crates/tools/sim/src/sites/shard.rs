@@ -12,7 +12,7 @@ use state::{
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::{Bound, ControlFlow};
 use stdx::Rng;
-use stdx::codec::{Put, Reader};
+use stdx::codec::Reader;
 use storage::{Batch, EngineError, Op, View, Visit};
 
 /// An environment in which no key has expired.
@@ -35,9 +35,6 @@ const CELL_PREFIX_BYTES: usize = 15;
 /// The index of lapsed keys, and the bytes before the key of the head cell in its records.
 const LAPSED_INDEX: [u8; 2] = [Kind::Site as u8, 8];
 const LAPSED_PREFIX_BYTES: usize = 10;
-/// The record of the feed's numbering, and the Protobuf tag of its last number.
-const NUMBERING: [u8; 2] = [Kind::Site as u8, 2];
-const LAST_NUMBER_TAG: u8 = 0x10;
 
 /// Applied state. `M` is what the checker knows about it.
 #[derive(Clone, Default)]
@@ -197,11 +194,11 @@ impl<M: Clone> Shard<M> {
         if !self.lapsed_keys().contains(&key) {
             return shown;
         }
-        let mut records = Records(self.records(&[], &[u8::MAX]));
-        // The open entry has yet to log the numbers that it has used.
-        let mut numbering = vec![LAST_NUMBER_TAG];
-        numbering.put_varint(self.status()?.last);
-        records.0.insert(Bytes::from_static(&NUMBERING), numbering.into());
+        // An open entry has yet to log the numbers that it has used, and the copy would use them again.
+        if !self.builder.is_empty() {
+            self.commit(usize::MAX);
+        }
+        let records = Records(self.records(&[], &[u8::MAX]));
         let mut copy = Shard::start(Disk { records, stamp_ms: 0, model: () }, 0, Rng::new(0));
         while copy.lead(|builder, on, env| builder.sweep_cells(on, env, usize::MAX)) {}
         copy.read_shown(key)

@@ -148,8 +148,13 @@ impl History {
     }
 
     pub(super) fn merge(&mut self, id: SiteId, parcel: &Parcel) -> Checked {
-        let (Parcel { page, source, .. }, shard) = (parcel, self.shard(id));
+        let (is_removed, Parcel { page, source, .. }) = (!self.members.contains(&parcel.page.site), parcel);
+        let shard = self.shard(id);
         let (from, is_peer) = (page.site, shard.model.peers.contains(&page.site));
+        // A snapshot may list a site whose unsent writes the others have given up. They may then stay or go, so no oracle applies.
+        if is_removed && is_peer && shard.model.staleness.is_restored() {
+            return Ok(());
+        }
         let (lapsed, is_abridged) = (shard.lapsed_keys(), page.keys.iter().any(|change| change.is_abridged));
         if !shard.lead(|builder, on, env| builder.merge_page(on, env, page)) {
             let may_lack_value = is_abridged && !self.snapshots.has_rolled_back;
