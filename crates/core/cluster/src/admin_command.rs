@@ -35,7 +35,7 @@ pub const REPLICAS_MAX: u8 = 7;
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(tag = "order", rename_all = "kebab-case", deny_unknown_fields)]
 pub enum AdminCommand {
-    /// Assigns the replicas of a shard. The first is the preferred leader.
+    /// Assigns the replicas of a shard. The first is the preferred leader. A new, empty shard that is not formed yet is replaced.
     Place {
         /// The shard.
         shard: u32,

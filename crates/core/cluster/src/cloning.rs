@@ -46,6 +46,9 @@ pub fn plan(
     }
     let (mut recovered, emptied): (BTreeSet<u32>, BTreeSet<u32>) =
         map.shards.keys().partition(|shard| copied.contains(*shard));
+    if let Some(shard) = emptied.iter().find(|shard| map.is_resharding(**shard)) {
+        return Err(Refusal::NothingLeft(*shard));
+    }
     // As after a recovery, a replica may have missed a split or a merge, unless it was its shard's only one.
     recovered.retain(|shard| original.shards[shard].replicas.len() > 1 || original.shards[shard].moving);
     map.lose(&BTreeSet::new(), &recovered, &emptied)?;

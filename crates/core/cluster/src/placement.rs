@@ -26,9 +26,10 @@
 //! One replica of a shard changes at a time, and `Rules::moves_max` shards move at a time, because a move costs a snapshot.
 //! Repairs wait only for each other, so that many may begin beside other moves. The shard's leader executes a change, and adds
 //! the new members before it removes any. A shard without a majority has no leader: it is left alone until enough of its nodes
-//! return, and blocks no other shard.
+//! return, and blocks no other shard. Only a new, empty one begins again on other nodes (placement/forming.rs).
 
 mod domains;
+mod forming;
 mod merge;
 mod roles;
 mod seen;
@@ -95,7 +96,7 @@ pub fn plan<'a>(map: &'a ClusterMap, seen: impl Into<Seen<'a>>, rules: &'a Rules
     let seen = seen.into();
     let mut steps = if map.placement_paused { Vec::new() } else { plan_replicas(map, seen, rules) };
     if steps.is_empty() && !map.placement_paused {
-        steps.extend(split::resize(map));
+        steps.extend(split::resize(map, seen));
     }
     steps.extend(roles::remove_dead_gateways(map, seen, rules));
     steps
@@ -103,6 +104,10 @@ pub fn plan<'a>(map: &'a ClusterMap, seen: impl Into<Seen<'a>>, rules: &'a Rules
 
 fn plan_replicas<'a>(map: &'a ClusterMap, seen: Seen<'a>, rules: &'a Rules) -> Vec<Step> {
     let mut planner = Planner::new(map, seen, rules);
+    let restarted = Vec::from_iter(map.shards.iter().filter_map(|(id, shard)| planner.form_elsewhere(*id, shard)));
+    if !restarted.is_empty() {
+        return restarted;
+    }
     // A shard's initial members are fixed, so it moves only once it is formed.
     let may_move = |s: &ShardRecord| s.forming.is_none() && planner.has_majority(s);
     let led: Vec<(u32, &ShardRecord)> =

@@ -44,7 +44,7 @@ pub type Logs = BTreeMap<u32, LogEnd>;
 pub struct Recovery {
     /// Shards that are recovered from one survivor, with its node and log end.
     pub recovery_sources: BTreeMap<u32, (u64, LogEnd)>,
-    /// Shards without a surviving replica.
+    /// Shards without a surviving replica, and the other sides of their splits and merges.
     pub emptied: BTreeSet<u32>,
 }
 
@@ -85,7 +85,7 @@ impl Recovery {
 /// Plans a recovery with only these survivors.
 ///
 /// # Errors
-/// When no replica survives of the system shard, or of a shard in a split or merge, whose slots would have no known owner.
+/// When no replica of the system shard survives.
 pub fn assess(map: &ClusterMap, survivors: &BTreeMap<u64, Logs>) -> Result<Recovery, Refusal> {
     let mut recovery = Recovery::default();
     for (shard, record) in &map.shards {
@@ -98,12 +98,19 @@ pub fn assess(map: &ClusterMap, survivors: &BTreeMap<u64, Logs>) -> Result<Recov
         let is_intact = |end: &LogEnd| end.index >= record.restored_index;
         match members.filter_map(|node| Some((end(node).filter(is_intact)?, Reverse(*node)))).max() {
             Some((end, Reverse(node))) => drop(recovery.recovery_sources.insert(*shard, (node, end))),
-            None if *shard == ShardId::SYSTEM.0 || map.is_resharding(*shard) => {
-                return Err(Refusal::NothingLeft(*shard));
-            }
+            None if *shard == ShardId::SYSTEM.0 => return Err(Refusal::NothingLeft(*shard)),
             None => drop(recovery.emptied.insert(*shard)),
         }
     }
+    for (shard, record) in &map.shards {
+        let Some(partner) = record.partner() else { continue };
+        // A parent that is recovered adopts the slots that the map gives it. Otherwise nobody knows which slots a survivor has.
+        let is_settled = record.parent().is_some() && recovery.recovery_sources.contains_key(&partner);
+        if !is_settled && [*shard, partner].iter().any(|side| recovery.emptied.contains(side)) {
+            recovery.emptied.extend([*shard, partner]);
+        }
+    }
+    recovery.recovery_sources.retain(|shard, _| !recovery.emptied.contains(shard));
     Ok(recovery)
 }
 
@@ -127,7 +134,8 @@ impl ClusterMap {
         let rolled_back = RolledBackSites::new(self, inherited, emptied);
         self.nodes.retain(|node, _| !lost.contains(node));
         self.draining.retain(|node| !lost.contains(node));
-        emptied.iter().try_for_each(|shard| self.begin_empty(*shard))?;
+        let dropped = self.cancel_resharding(emptied);
+        emptied.difference(&dropped).try_for_each(|shard| self.begin_empty(*shard))?;
         // A recovery source may have missed a split or a merge, unless shards never changed. Backups must learn that logs were
         // rewritten.
         let is_noted = self.next_shard > 0 || self.backups.running().next().is_some();
@@ -154,9 +162,21 @@ impl ClusterMap {
         Ok(())
     }
 
+    /// Cancels the splits and merges of these shards. Returns the new shards of the splits, which it removes.
+    fn cancel_resharding(&mut self, shards: &BTreeSet<u32>) -> BTreeSet<u32> {
+        let mut dropped = BTreeSet::new();
+        self.shards.retain(|shard, record| {
+            let is_cancelled = record.partner().is_some_and(|other| shards.contains(shard) || shards.contains(&other));
+            let is_dropped = is_cancelled && record.merging.take().is_none();
+            dropped.extend(is_dropped.then_some(*shard));
+            !is_dropped
+        });
+        dropped
+    }
+
     /// Replaces a shard with an empty one. That has a new number, so that no state of the old shard is mistaken for its own.
     pub(crate) fn begin_empty(&mut self, shard: u32) -> Result<(), Refusal> {
-        let old = self.shards.get(&shard).ok_or(Refusal::NoShard(shard))?.clone();
+        let old = self.shards.get(&shard).ok_or(Refusal::NoShard(shard))?;
         // Placement keeps the system shard on live nodes. If no remaining node may hold the shard, it begins elsewhere and moves
         // later.
         let mut replicas: Vec<u64> = self.stateful_nodes().collect();
@@ -165,6 +185,12 @@ impl ClusterMap {
         }
         replicas.sort_by_key(|node| (!self.role(*node).holds_data(), !self.hosts(NodeId(*node), ShardId::SYSTEM)));
         replicas.truncate(old.replicas.len());
+        self.begin_empty_on(shard, replicas)
+    }
+
+    /// The same on these nodes.
+    pub(crate) fn begin_empty_on(&mut self, shard: u32, replicas: Vec<u64>) -> Result<(), Refusal> {
+        let old = self.shards.get(&shard).ok_or(Refusal::NoShard(shard))?.clone();
         if shard == ShardId::SYSTEM.0 || self.is_resharding(shard) || replicas.is_empty() {
             return Err(Refusal::NothingLeft(shard));
         }
@@ -267,7 +293,27 @@ mod tests {
     fn what_nobody_can_tell_is_refused() {
         let map = map(&["", "", "", ""]);
         assert_eq!(assess(&map, &survivors(&map, &[4])), Err(Refusal::NothingLeft(0)));
+    }
+
+    /// Shard 2 is on the nodes 1 2 3, and shard 3 on 2 3 4.
+    #[test]
+    fn a_split_or_merge_that_loses_one_side_is_cancelled() {
+        let map = map(&["", "", "", ""]);
+        let (child, at) = (map.peek_number(), Some(map.shards[&3].slots.end));
+        let splitting = after(&map, AdminCommand::Split { shard: 3, at });
         let merging = after(&map, AdminCommand::Merge { shard: 3 });
-        assert_eq!(assess(&merging, &survivors(&map, &[1])), Err(Refusal::NothingLeft(3)));
+        let unaffected = assess(&map, &survivors(&map, &[1])).unwrap();
+        for (busy, partner) in [(splitting, child), (merging, 2)] {
+            let recovery = assess(&busy, &survivors(&busy, &[1])).unwrap();
+            assert_eq!(recovery.emptied, &unaffected.emptied | &[partner].into());
+            assert!(!recovery.recovery_sources.contains_key(&partner));
+            // The split or merge may also begin after the plan was made.
+            for emptied in [&recovery.emptied, &unaffected.emptied] {
+                let left = after(&busy, lose(&[2, 3, 4], &Vec::from_iter(emptied.iter().copied())));
+                left.check_invariants();
+                assert_eq!(left.shards.len(), map.shards.len());
+                assert!(left.shards.values().all(|record| record.partner().is_none()));
+            }
+        }
     }
 }

@@ -14,6 +14,13 @@ use crate::map::{ClusterMap, Forming, SHARDS_MAX, ShardRecord};
 use crate::namespace::Layout;
 use crate::{Slot, SlotRange};
 
+impl ShardRecord {
+    /// The shard that this one is split from, or merged into.
+    pub(crate) fn partner(&self) -> Option<u32> {
+        self.parent().or(self.merging.map(|merging| merging.into))
+    }
+}
+
 impl ClusterMap {
     /// Begins a split: a new shard on the same nodes is to take the slots from `at` on.
     pub(crate) fn split(&mut self, shard: u32, at: Option<u16>) -> Result<(), Refusal> {
@@ -45,10 +52,7 @@ impl ClusterMap {
 
     /// Whether a shard is on either side of a split or a merge.
     pub(crate) fn is_resharding(&self, shard: u32) -> bool {
-        self.shards.iter().any(|(id, record)| {
-            let partner = record.parent().or(record.merging.map(|merging| merging.into));
-            partner.is_some_and(|partner| partner == shard || *id == shard)
-        })
+        self.shards.iter().any(|(id, record)| record.partner().is_some_and(|partner| partner == shard || *id == shard))
     }
 
     /// Adds a shard whose nodes bootstrap its group. It takes its slots `from` another shard, or begins empty.

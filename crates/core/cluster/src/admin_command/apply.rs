@@ -208,7 +208,7 @@ impl ClusterMap {
         if old.epoch != epoch {
             return Err(Refusal::Outdated { shard, epoch: old.epoch });
         }
-        if old.forming.is_some() {
+        if old.parent().is_some() {
             return Err(Refusal::Splitting(shard));
         }
         let mut newcomers = replicas.iter().filter(|node| !old.replicas.contains(node));
@@ -218,6 +218,10 @@ impl ClusterMap {
             } else {
                 Refusal::RoleForbids { node: *outsider, role: self.role(*outsider), shard }
             });
+        }
+        // A shard's initial members are fixed, and it holds nothing before it is formed.
+        if old.forming.is_some() {
+            return self.begin_empty_on(shard, replicas.to_vec());
         }
         let record = record(&mut self.shards, shard)?;
         let others = |a: &[u64], b: &[u64]| a.iter().any(|id| !b.contains(id));

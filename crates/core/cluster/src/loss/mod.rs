@@ -67,15 +67,16 @@ pub fn predict(map: &ClusterMap, lost: &BTreeSet<u64>) -> Vec<Prediction> {
     for record in map.shards.values().filter(|record| record.parent().is_none() && !record.is_hidden()) {
         copies.entry(record.namespace).or_default().0.push(of_shard(record, lost));
     }
-    let obstacle = recovery_obstacle(map, lost);
+    let is_final = map.shards.get(&ShardId::SYSTEM.0).is_some_and(|system| of_shard(system, lost) == Outcome::Lost);
     let predictions = map.namespaces.iter().filter(|(_, record)| record.is_listed()).filter_map(|(id, record)| {
         let (outcome, reason) = match &record.sites {
             Some(sites) => of_sites(map, sites, &copies)?,
             None => copies.get(id).map(|shards| (shards.outcome(), shards.reason()))?,
         };
-        let (outcome, reason) = match obstacle.as_ref().filter(|_| outcome == Outcome::NeedsRecovery) {
-            Some(obstacle) => (Outcome::Lost, format!("{reason}, and no recovery is possible without {obstacle}")),
-            None => (outcome, reason),
+        let (outcome, reason) = if is_final && outcome == Outcome::NeedsRecovery {
+            (Outcome::Lost, format!("{reason}, and no recovery is possible without the system shard"))
+        } else {
+            (outcome, reason)
         };
         Some(Prediction { namespace: record.name.clone(), outcome, reason })
     });
@@ -116,17 +117,4 @@ fn of_sites(map: &ClusterMap, sites: &Sites, copies: &BTreeMap<NamespaceId, Shar
         Outcome::Lost => "no site keeps a replica of each of its shards".to_owned(),
     };
     Some((outcome, reason))
-}
-
-/// The lost shard for which a recovery would be refused, because it cannot begin empty.
-fn recovery_obstacle(map: &ClusterMap, lost: &BTreeSet<u64>) -> Option<String> {
-    let is_lost = |shard: &u32| map.shards.get(shard).is_some_and(|record| of_shard(record, lost) == Outcome::Lost);
-    if is_lost(&ShardId::SYSTEM.0) {
-        return Some("the system shard".to_owned());
-    }
-    let pairs = map
-        .shards
-        .iter()
-        .filter_map(|(id, record)| Some([*id, record.parent().or(record.merging.map(|merging| merging.into))?]));
-    pairs.flatten().find(is_lost).map(|shard| format!("s{shard}, which is being split or merged"))
 }

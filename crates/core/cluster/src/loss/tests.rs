@@ -50,14 +50,13 @@ fn an_available_namespace_needs_one_whole_site() {
 }
 
 #[test]
-fn nothing_is_recovered_without_the_system_shard_or_a_merging_shard() {
+fn nothing_is_recovered_without_the_system_shard() {
     let map = cluster(&[1, 2, 3]);
     assert_eq!(["system", "carts"].map(|name| of(&map, &[1, 2, 3], name).0), [Lost, Serves]);
     let (outcome, reason) = of(&map, &[1, 2, 3, 5, 6], "carts");
     assert!(outcome == Lost && reason.ends_with("without the system shard"), "{reason}");
     let merging = after(&cluster(&[1, 2, 4]), AdminCommand::Merge { shard: 3 });
-    let (outcome, reason) = of(&merging, &[1, 2, 3], "system");
-    assert!(outcome == Lost && reason.ends_with("which is being split or merged"), "{reason}");
+    assert_eq!(of(&merging, &[1, 2, 3], "system").0, NeedsRecovery);
 }
 
 #[test]

@@ -3,7 +3,7 @@
 //! Splitting converges. No split is undone while it is needed, and each leaves at most three quarters in either shard. A
 //! measurement holds only for the slots that it covered, so both halves are measured again before either is split.
 
-use super::{Planner, Rules, Step};
+use super::{Planner, Rules, Seen, Step, absent};
 use crate::admin_command::AdminCommand;
 use crate::map::{ClusterMap, ShardRecord};
 use crate::namespace::resize_step;
@@ -60,9 +60,14 @@ impl Load {
 }
 
 /// The next step of each namespace whose number of shards an operator has changed.
-pub(super) fn resize(map: &ClusterMap) -> impl Iterator<Item = Step> {
-    map.namespaces.iter().filter_map(|(id, namespace)| {
+pub(super) fn resize(map: &ClusterMap, seen: Seen<'_>) -> impl Iterator<Item = Step> {
+    map.namespaces.iter().filter_map(move |(id, namespace)| {
         let (order, wanted) = (resize_step(map, *id)?, namespace.initial_shards);
+        // A merge with a shard that is lost for good would cost its neighbour's data in the recovery.
+        let is_down = |shard| absent(map, shard, |node| seen.unreachable.contains_key(&node)).1 > 0;
+        if matches!(order, AdminCommand::Merge { .. }) && map.shards_of(*id).any(|(_, shard)| is_down(shard)) {
+            return None;
+        }
         Some(Step { order, reason: format!("namespace {} changes its number of shards to {wanted}", namespace.name) })
     })
 }

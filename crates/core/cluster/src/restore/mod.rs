@@ -291,6 +291,13 @@ impl ClusterMap {
         settings.survival = wanted.fit_survival(id, self.topology(), notes);
         self.namespaces.entry(id).and_modify(|record| record.apply_placement(&settings));
         let replicas = usize::from(self.namespaces[&id].replication_factor).min(self.topology().holders(id).count());
+        if replicas == 0 && !before.regions.is_empty() {
+            let (name, regions) = (&before.name, Vec::from_iter(before.regions.iter().cloned()).join(", "));
+            return Err(Refusal::RestorePlan(format!(
+                "namespace {name} must stay in {regions}, where no node can hold it; add nodes there, or allow any region with \
+                 `polder namespace set {name} --region any`"
+            )));
+        }
         if replicas == 0 {
             return Err(self.topology().too_few_nodes(0, 1));
         }
