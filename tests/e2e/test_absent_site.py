@@ -183,3 +183,29 @@ def test_an_idempotency_key_is_recorded_in_a_cut_off_site(regions):
         records = connection.call("KEYS", "polder:idempotency:*")
         assert len(records) >= 3
         assert all(0 < connection.call("TTL", record) <= 86_400 for record in records)
+
+
+def test_a_wait_for_sites_does_not_confirm_what_a_restore_discards(tmp_path):
+    with Nodes(dict(SETTINGS), zones=REGIONS).start() as system:
+        node = system.nodes[0]
+        create(node, "carts", sites=REGIONS)
+        succeeds(node, "backup", "create", "--to", tmp_path)
+        system.kill_node(2)
+        eu = log_in(node, "carts")
+        eu.call("SET", "paid", 1)
+        with ThreadPoolExecutor(1) as pool:
+            confirmed = pool.submit(eu.call, "POLDER", "WAITSITES", 2, 0)
+            succeeds(node, "backup", "restore", "--from", tmp_path, "--namespace", "carts", "--replace", "--yes")
+            system.start_node(2)
+            assert confirmed.result() < 2
+        assert keys(node, "carts") == []
+
+
+def test_a_namespace_that_is_created_in_an_outage_starts_on_the_other_nodes():
+    with Nodes(dict(SETTINGS), zones=REGIONS).start() as system:
+        node = system.nodes[0]
+        system.kill_node(2)
+        succeeds(node, "namespace", "create", "late", "--layout", "sharded", "--shards", 3, "--replicas", 1)
+        late = [shard for shard in system.status(0)["shards"] if shard["namespace"] == "late"]
+        assert len(late) == 3
+        assert all(3 not in shard["replicas"] for shard in late)

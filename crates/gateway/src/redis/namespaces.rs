@@ -242,7 +242,10 @@ impl NamespaceView {
     fn read_map(&mut self, table: &RouteTable, reads: &mut Reads) {
         let record = table.map.namespaces.get(&self.id);
         self.is_deleted = record.is_none();
-        self.site = SiteView::of(&table.map, self.id).or(self.site.map(|_| SiteView::REMOVED));
+        self.site = match self.site {
+            Some(site) => Some(site.follow(&table.map, self.id)),
+            None => SiteView::of(&table.map, self.id),
+        };
         if let Some(record) = record {
             (self.layout, reads.of_namespace) = (record.layout, record.consistency);
             reads.position.follow(record.generation);

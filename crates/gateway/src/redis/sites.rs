@@ -9,7 +9,7 @@ use command::{Command, Reply};
 use node::RouteTable;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
-use stdx::Mono;
+use stdx::{Mono, ShardId};
 
 /// The level of reads at a site's leader.
 pub(crate) const AVAILABLE: &str = "available";
@@ -20,17 +20,24 @@ pub(crate) struct SiteView {
     /// `None` if the site was removed.
     state: Option<SiteState>,
     allows_conditions: bool,
+    first_shard: Option<ShardId>,
 }
 
 impl SiteView {
-    pub const REMOVED: SiteView = SiteView { state: None, allows_conditions: false };
+    pub const REMOVED: SiteView = SiteView { state: None, allows_conditions: false, first_shard: None };
 
     /// `None` in a strong namespace.
     pub fn of(map: &ClusterMap, id: NamespaceId) -> Option<SiteView> {
         Some(SiteView {
             allows_conditions: map.sites(id)?.allows_conditions,
             state: map.site(id).map(|site| site.state),
+            first_shard: first_shard(map, id),
         })
+    }
+
+    /// The view in a newer map. A site whose data was replaced counts as removed, because it lacks the connection's writes.
+    pub fn follow(self, map: &ClusterMap, id: NamespaceId) -> SiteView {
+        SiteView::of(map, id).filter(|new| new.first_shard == self.first_shard).unwrap_or(SiteView::REMOVED)
     }
 
     pub fn serves(self) -> bool {
@@ -43,6 +50,11 @@ impl SiteView {
         level.map_or(Ok(()), check_level)?;
         command.check_merges(self.allows_conditions)
     }
+}
+
+/// The shard with a site's first slot. Splits and merges keep it, and a restore replaces it.
+pub(crate) fn first_shard(map: &ClusterMap, id: NamespaceId) -> Option<ShardId> {
+    map.shards_of(id).find(|(_, record)| record.slots.start == 0).map(|(shard, _)| shard)
 }
 
 impl Gateway {

@@ -5,6 +5,7 @@ use crate::consistency::Position;
 use crate::context::Context;
 use crate::redis::namespaces::NamespaceView;
 use crate::redis::sentinel::replica_nodes;
+use crate::redis::sites::first_shard;
 use cluster::{NamespaceId, Unblock};
 use command::{Command, Reply, Spec};
 use node::ShardHandle;
@@ -64,6 +65,8 @@ pub(crate) struct ReplicaWait {
     feed_numbers: BTreeMap<ShardId, i64>,
     /// The namespace, and its generation when the targets were chosen.
     layout: (NamespaceId, u64),
+    /// The shard with its first slot when the wait began.
+    first_shard: Option<ShardId>,
     /// The most followers that were seen to have the writes.
     reached: usize,
     pub(crate) deadline: Option<Mono>,
@@ -100,7 +103,17 @@ pub(crate) fn replica_wait(
     let targets = all.filter(|(_, index)| position.is_empty() || *index != Some(0)).collect();
     let deadline = args.timeout.map(|timeout| cx.now + timeout);
     let layout = (namespace.id, generation(namespace.id, cx));
-    Some(ReplicaWait { args, targets, feed_numbers: BTreeMap::new(), layout, reached, deadline, unblocked: None })
+    let first_shard = first_shard(&cx.table.map, namespace.id);
+    Some(ReplicaWait {
+        args,
+        targets,
+        feed_numbers: BTreeMap::new(),
+        layout,
+        first_shard,
+        reached,
+        deadline,
+        unblocked: None,
+    })
 }
 
 fn generation(namespace: NamespaceId, cx: Context<'_>) -> u64 {
@@ -127,6 +140,10 @@ impl ReplicaWait {
 
     /// Takes the answers to `Query::Progress`. Returns the reply if the wait is over.
     pub(crate) fn observe(&mut self, answers: &[(NodeId, Reply)], cx: Context<'_>) -> Option<Reply> {
+        if self.args.counts_sites && first_shard(&cx.table.map, self.layout.0) != self.first_shard {
+            // The site was removed or restored, so its writes will get no further.
+            return Some(self.args.reply(self.reached));
+        }
         let reached = if self.args.counts_sites { self.sites(answers, cx) } else { self.followers(answers, cx) };
         self.reached = self.reached.max(reached);
         let is_late = self.deadline.is_some_and(|deadline| cx.now >= deadline);
