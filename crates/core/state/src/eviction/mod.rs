@@ -272,6 +272,9 @@ fn evict(ctx: &mut Ctx<'_>, max: usize) -> Outcome<bool> {
         {
             return Ok(true);
         }
+        if crate::sites::defers_eviction(ctx)? {
+            return Ok(true);
+        }
         if ctx.is_locked(&name) {
             continue;
         }
@@ -279,10 +282,12 @@ fn evict(ctx: &mut Ctx<'_>, max: usize) -> Outcome<bool> {
             // Another site may have renewed it, and an eviction would delete it there.
             ctx.remove_expired(&name, &record)?;
             crate::sites::record(ctx)?;
+            crate::sites::note_own_change(ctx, budget.size())?;
             continue;
         }
         ctx.vacate(&name, &record)?;
         crate::sites::record(ctx)?;
+        crate::sites::note_own_change(ctx, budget.size())?;
         ctx.notify(Event::EVICTED, &name)?;
         ctx.staging()?.change_budget()?.evicted += 1;
     }

@@ -1,19 +1,23 @@
 //! Conditions in scripts. A script that finds a key absent and then creates it does what `SET NX` does, and would win in each site.
 
 use crate::ctx::Ctx;
-use crate::reply::{Outcome, fail};
+use crate::dispatch;
+use crate::reply::{Outcome, Stop, fail};
 use bytes::Bytes;
-use command::{Command, Flag, Group};
-use std::collections::BTreeSet;
+use command::{Command, Flag, Group, Reply};
+use std::collections::BTreeMap;
 
-const CONDITIONAL_WRITE: &str = "NOMERGE an available namespace refuses a script that creates a key which it has found absent: like NX, that would have a winner in each site; `--conditions site` allows that";
+const CONDITIONAL_WRITE: &str = "NOMERGE an available namespace refuses a script that creates a key or field which it has found absent: like NX, that would have a winner in each site; `--conditions site` allows that";
 
-/// Limit on the keys that are remembered for one script.
-const READ_KEYS_MAX: usize = 1024;
+/// Limit on the reads that are remembered for one script.
+const READS_MAX: usize = 1024;
 
-/// The keys that a script has read and not written since, with their databases.
+/// A key with its database, and perhaps a field.
+type Target = (u16, Bytes, Option<Bytes>);
+
+/// What a script has read and not written since, and whether it has only tested that it exists.
 #[derive(Default)]
-pub(crate) struct ReadKeys(BTreeSet<(u16, Bytes)>);
+pub(crate) struct ReadKeys(BTreeMap<Target, bool>);
 
 impl ReadKeys {
     /// `None` unless the shard is in a site that refuses conditions in scripts.
@@ -25,32 +29,53 @@ impl ReadKeys {
         (membership.checks_scripts && !membership.allows_conditions).then(ReadKeys::default)
     }
 
-    /// Notes the script's next command, and refuses it if it would create a key that the script has found absent.
+    /// Notes the script's next command, and refuses it if it would create what the script has found absent.
     pub(crate) fn check(&mut self, ctx: &mut Ctx<'_>, command: &Command) -> Outcome<()> {
         let db = ctx.env.db;
+        let keys = command.keys().map(|key| (db, key.clone(), None));
+        let fields = fields_of(command).map(|field| (db, command.args[1].clone(), Some(field.clone())));
+        let targets = Vec::from_iter(keys.chain(fields));
         if !command.spec.is_write() {
-            let room = READ_KEYS_MAX - self.0.len();
-            self.0.extend(command.keys().take(room).map(|key| (db, key.clone())));
+            for target in targets.into_iter().take(READS_MAX - self.0.len()) {
+                *self.0.entry(target).or_default() |= matches!(command.name(), "exists" | "hexists");
+            }
             return Ok(());
         }
-        for key in command.keys().take(keys_created_by(command)).filter(|key| self.0.contains(&(db, (*key).clone()))) {
-            let name = ctx.name(key)?;
-            if ctx.read_uncounted(&name)?.is_none() {
+        for target in &targets {
+            let is_condition = self.0.get(target).is_some_and(|is_test| is_conditional(command, &target.1, *is_test));
+            if is_condition && is_absent(ctx, target)? {
                 return fail(CONDITIONAL_WRITE);
             }
         }
-        command.keys().for_each(|key| _ = self.0.remove(&(db, key.clone())));
+        self.0.retain(|(of, key, _), _| *of != db || command.keys().all(|written| written != key));
         Ok(())
     }
 }
 
-/// How many of its first keys a write may create. Counters are left out, because their increments add up.
-fn keys_created_by(command: &Command) -> usize {
-    match command.spec.group {
-        _ if !command.spec.flags.has(Flag::DenyOom) => 0,
-        Group::String if matches!(command.name(), "incr" | "incrby" | "incrbyfloat" | "decr" | "decrby") => 0,
-        Group::String => usize::MAX,
-        Group::Hash | Group::Set | Group::SortedSet => 1,
+/// The fields that a lock could be made of.
+fn fields_of(command: &Command) -> impl Iterator<Item = &Bytes> {
+    let count = match command.name() {
+        "hexists" | "hget" => 1,
+        "hset" | "hmset" => usize::MAX,
         _ => 0,
+    };
+    command.args.iter().skip(2).step_by(2).take(count)
+}
+
+/// Whether a write would create this key as a lock does. Increments add up, so only a test for a hash marks them as a lock's.
+fn is_conditional(command: &Command, key: &Bytes, is_test: bool) -> bool {
+    match (command.spec.group, command.name()) {
+        _ if !command.spec.flags.has(Flag::DenyOom) => false,
+        (_, "incr" | "incrby" | "incrbyfloat" | "decr" | "decrby" | "hincrbyfloat" | "zincrby") => false,
+        (_, "hincrby") => is_test,
+        (Group::String, _) => true,
+        (Group::Hash | Group::Set | Group::SortedSet, _) => *key == command.args[1],
+        _ => false,
     }
+}
+
+fn is_absent(ctx: &mut Ctx<'_>, (_, key, field): &Target) -> Outcome<bool> {
+    let name = Bytes::from_static(if field.is_some() { b"hexists" } else { b"exists" });
+    let test = Command::parse([name, key.clone()].into_iter().chain(field.clone()).collect()).map_err(Stop::Reply)?;
+    Ok(dispatch::run(ctx, &test)? == Reply::Integer(0))
 }

@@ -153,6 +153,7 @@ pub(crate) fn run_command(ctx: &mut Ctx<'_>, row: &Row, cmd: &Command) -> Outcom
     if is_guarded {
         ctx.staging()?.save();
     }
+    let size = setting.is_none().then_some(ctx.staging()?.budget()?.size());
     let (outcome, edits) = (dispatch::run_row(ctx, row, cmd), ctx.journal.take());
     let recorded = match (&outcome, setting) {
         (Err(Stop::Engine(_)), _) => Ok(()),
@@ -162,6 +163,7 @@ pub(crate) fn run_command(ctx: &mut Ctx<'_>, row: &Row, cmd: &Command) -> Outcom
     if is_guarded {
         if recorded.is_ok() { ctx.staging()?.keep() } else { ctx.staging()?.undo() }
     }
+    size.into_iter().try_for_each(|before| super::note_own_change(ctx, before))?;
     recorded.and(outcome)
 }
 

@@ -133,6 +133,9 @@ fn advance_link(ctx: &mut Ctx<'_>, at: usize, page: &Page, theirs: &Horizon) -> 
     let logged = |link: Link| (link.cursor, link.complete, link.synced_ms / LOGGED_SYNC_MS);
     let is_only_report = logged(new) == logged(old) && horizon == site.progress.horizon;
     site.relays.follow(page);
+    if page.site < site.progress.membership.site {
+        site.evictions.note_older_site(now_ms);
+    }
     let advance = |progress: &mut Progress| {
         (progress.links[at], progress.horizon, progress.branches.caught_up_at) = (new, horizon, caught_up_at);
         progress.links.extend(old.slots.without(page.slots).map(|slots| Link { slots, ..old }));

@@ -20,6 +20,7 @@ mod branches;
 mod cells;
 mod conditions;
 mod digest;
+mod evictions;
 mod horizon;
 mod journal;
 mod lapsed;
@@ -47,6 +48,7 @@ pub use uses::KeyUse;
 
 pub(crate) use absorption::{absorb, expect_cells, has_only_own_cells, is_cell, visit_payload};
 pub(crate) use conditions::ReadKeys;
+pub(crate) use evictions::{defers_eviction, note_own_change};
 pub(crate) use journal::{
     Journal, float_increment, incremented_score, keeps_expired_keys, note_empty_flush, note_flush, note_tag, record,
     run_command,

@@ -2,6 +2,7 @@
 
 use super::backfill;
 use super::branches::Branches;
+use super::evictions::EvictionShare;
 use super::horizon::Horizon;
 use super::records::{NUMBERING_KEY, PROGRESS_KEY, epoch_key, lapsed_start};
 use super::relays::Relays;
@@ -380,6 +381,7 @@ pub(crate) struct Site {
     /// The list of sites has every site that was added before this process started.
     pub(super) has_current_list: bool,
     pub(super) relays: Relays,
+    pub(super) evictions: EvictionShare,
 }
 
 /// What a savepoint restores.
@@ -404,6 +406,7 @@ impl Site {
             obstacle: None,
             has_current_list: false,
             relays: Relays::default(),
+            evictions: EvictionShare::default(),
         })
     }
 

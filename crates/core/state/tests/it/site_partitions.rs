@@ -127,6 +127,36 @@ fn expired_keys_count_towards_no_limit_while_a_site_is_away() {
 }
 
 #[test]
+fn sites_that_exceed_their_limit_together_evict_the_excess_once() {
+    let mut sites = Sites::new();
+    let fill = |sites: &mut Sites, site| {
+        (0..400).for_each(|key| assert_eq!(sites.run(site, &format!("SET {site}:{key} \"v\"*1000")), Reply::OK));
+    };
+    let evict_everywhere = |sites: &mut Sites| {
+        for _ in 0..2 {
+            sites.exchange(&ALL);
+            sites.0.iter_mut().for_each(|shard| while shard.collect(100).more {});
+        }
+        sites.converge();
+    };
+    let count = |sites: &mut Sites, site| match sites.run(site, "DBSIZE") {
+        Reply::Integer(count) => count,
+        other => panic!("{other:?}"),
+    };
+    sites.run(EU, "CONFIG SET maxmemory 300000 maxmemory-policy allkeys-random");
+    sites.converge();
+    for site in ALL {
+        fill(&mut sites, site);
+        assert!((280..300).contains(&count(&mut sites, site)), "each site makes room for its own writes");
+    }
+    evict_everywhere(&mut sites);
+    assert!((280..300).contains(&count(&mut sites, AP)));
+    sites.run(US, "CONFIG SET maxmemory 100000");
+    evict_everywhere(&mut sites);
+    assert!((90..100).contains(&count(&mut sites, AP)));
+}
+
+#[test]
 fn a_command_without_effect_keeps_a_key_that_another_site_has_renewed() {
     let string = ("SET s \"v\"*5000", ["EXPIRE s 600", "GETEX s EX 600", "PERSIST s", "RENAME s other"]);
     let hash = ("HSET s a 1 b 2", ["EXPIRE s 600", "HDEL s a", "SREM s a", "PERSIST s"]);
