@@ -17,7 +17,16 @@ pub fn run(client: &Client, without: Vec<String>) -> Result<Output, Failure> {
     // A gateway holds nothing, and leaves the map by itself.
     nodes.retain(|node| !map.is_gateway(*node));
     let loss = Loss::predict(&map, without, &nodes);
-    Ok(Output { text: render(&loss), json: json!(loss) })
+    let mut text = render(&loss);
+    let silent = client.plan().map(|plan| plan.silent).unwrap_or_default();
+    let down = Vec::from_iter(silent.into_keys().filter(|node| !nodes.contains(node) && !map.is_gateway(*node)));
+    if !down.is_empty() {
+        text += &format!(
+            "This counts on nodes that are unreachable now: {}. Add them with --without.\n",
+            names('n', &down)
+        );
+    }
+    Ok(Output { text, json: json!(loss) })
 }
 
 fn render(loss: &Loss) -> String {

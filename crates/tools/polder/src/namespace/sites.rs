@@ -106,7 +106,13 @@ fn loss(namespace: &Namespace, site: &Site, force: bool) -> Option<String> {
     let peers = namespace.sites.iter().filter(|other| other.state == SiteState::Serving).flat_map(|other| &other.peers);
     let lag_ms = peers.filter(|peer| peer.site == site.name).filter_map(|peer| peer.lag_ms).min();
     let which = match site.state {
-        SiteState::Detached => format!("; `polder export --namespace {}@{}` saves its data", namespace.name, site.id),
+        SiteState::Detached => {
+            format!(
+                "; `polder export --namespace {}@{id} --rdb site-{id}.rdb` saves its data",
+                namespace.name,
+                id = site.id
+            )
+        }
         SiteState::Serving | SiteState::Leaving if force => {
             let known = lag_ms.map(|ms| format!("those of the last {}, and ", lag(ms))).unwrap_or_default();
             format!(": {known}any that it takes until it learns of its removal")

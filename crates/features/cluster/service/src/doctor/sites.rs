@@ -21,7 +21,7 @@ pub async fn findings(node: &Node) -> Vec<Finding> {
         if site.state == SiteState::Detached {
             let message = format!("{subject} (ID {id}) is detached after a loss of committed state");
             let remedy = format!(
-                "save its data with `polder export --namespace {namespace}@{id}`, then run `polder namespace site remove {namespace} {id}`"
+                "save what is left of its data with `polder export --namespace {namespace}@{id} --rdb site-{id}.rdb`, then run `polder namespace site remove {namespace} {id}`"
             );
             findings.push(Finding::of_cluster(Warning, "site-detached", message, remedy));
         } else if let Some(obstacle) = &site.obstacle {

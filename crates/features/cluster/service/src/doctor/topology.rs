@@ -2,7 +2,7 @@
 
 use api::Severity::{Critical, Info, Warning};
 use api::{Finding, Loss, LossOutcome};
-use cluster::{ClusterMap, ClusterVersion, NodeRecord, ShardRecord};
+use cluster::{ClusterMap, ClusterVersion, NamespaceRecord, NodeRecord, ShardRecord};
 use config::Address;
 use host::admin::listed;
 use host::redundancy;
@@ -79,7 +79,6 @@ pub fn of_map(map: &ClusterMap, cluster_version_max: ClusterVersion) -> Vec<Find
 /// A warning for each region whose loss no recovery would make up for.
 fn region_losses(map: &ClusterMap) -> Vec<Finding> {
     let losses = Loss::of_regions(map);
-    let protect = if losses.len() > 2 { "`--survive region` or sites" } else { "sites" };
     let finding = |loss: &Loss| {
         let (region, lost) = (loss.without.join(", "), Vec::from_iter(loss.with_outcome(LossOutcome::Lost)));
         let (what, remedy) = if lost.contains(&"system") {
@@ -87,16 +86,30 @@ fn region_losses(map: &ClusterMap) -> Vec<Finding> {
                 "the system shard needs a replica in another region, which placement adds once an upgrade is finished";
             (format!("{}, and the cluster could not be recovered", listed(&lost)), remedy.to_owned())
         } else {
-            (
-                listed(&lost),
-                format!("give them {protect} with `polder namespace set`, or keep backups in another region"),
-            )
+            (listed(&lost), protection(map, &lost, losses.len()))
         };
         let message = format!("losing region {region} would lose the data of {what}");
         let remedy = format!("{remedy}; `polder cluster plan --without {region}` has the details");
         (!lost.is_empty()).then(|| Finding::of_cluster(Warning, "region-loss", message, remedy))
     };
     losses.iter().filter_map(finding).collect()
+}
+
+/// What would protect the namespaces that one of so many regions would take with it.
+fn protection(map: &ClusterMap, lost: &[&str], regions: usize) -> String {
+    let those = |fits: &dyn Fn(&NamespaceRecord) -> bool| {
+        let is_free = |record: &NamespaceRecord| record.regions.is_empty() && record.sites.is_none();
+        let is_fit = |name: &&str| map.namespace(name).is_some_and(|(_, record)| is_free(record) && fits(record));
+        Vec::from_iter(lost.iter().copied().filter(is_fit))
+    };
+    let options = [
+        (those(&|_| regions > 2), "--survive region"),
+        (those(&|record| record.layout.is_redis() && !record.is_built_in()), "--site A --site B"),
+    ];
+    let offer = |(names, flags): &(Vec<&str>, &str)| {
+        (!names.is_empty()).then(|| format!(", or protect {} with `polder namespace set NAME {flags}`", listed(names)))
+    };
+    format!("keep backups in another region{}", String::from_iter(options.iter().filter_map(offer)))
 }
 
 /// Whether a shard that could survive a node's failure loses its majority with one failure domain.
@@ -157,6 +170,12 @@ mod tests {
         };
         assert!(messages(["eu"; 4], [1, 2, 3]).is_empty());
         assert!(messages(["eu", "eu", "us", "us"], [1, 2, 3]).is_empty(), "a recovery finds every shard");
+        let built_in = cluster::bootstrap([(1, NodeRecord::at("host", [1; 5]))].into(), 1);
+        assert_eq!(protection(&built_in, &["default"], 2), "keep backups in another region");
+        assert!(
+            protection(&built_in, &["default"], 3)
+                .ends_with("default with `polder namespace set NAME --survive region`")
+        );
         let [data] = &messages(["eu", "eu", "eu", "us"], [1, 2, 4])[..] else { panic!("only eu holds data") };
         assert!(
             data.starts_with("losing region eu would lose the data of default") && !data.contains("system"),
