@@ -12,7 +12,7 @@ use crate::random::pick;
 use crate::run::{Failure, wait};
 use cluster::loss::{Outcome, predict, regions};
 use cluster::recovery::{LogEnd, Logs, Recovery, assess};
-use cluster::{AdminCommand, ClusterMap, NamespaceId, SiteState};
+use cluster::{AdminCommand, ClusterMap, Layout, NamespaceId, NamespaceSettings, SiteState};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use stdx::{NodeId, Rng, ShardId};
@@ -26,6 +26,10 @@ const REPEAT: Duration = Duration::from_secs(10);
 const ATTEMPTS: usize = 4;
 /// The limit until every shard has a leader, and again until the sites have the data.
 const RESUME_MAX: Duration = Duration::from_secs(60);
+/// The milliseconds that a split or merge gets to reach the map.
+const RESHARDING_STEPS: usize = 500;
+/// The namespace that is created after the loss.
+const LATE: &str = "after-the-loss";
 
 /// Runs the phase, and adds what it has covered to `cases`.
 pub fn lose_regions(world: &mut World, cases: &mut Cases) -> Result<(), Failure> {
@@ -34,12 +38,21 @@ pub fn lose_regions(world: &mut World, cases: &mut Cases) -> Result<(), Failure>
         return Ok(());
     };
     let Some(data) = site_data(&world.nodes, &map, map.main_copy(id)) else { return Ok(()) };
-    let lost = draw_victims(&map, id, &mut Rng::new(world.plan.seed ^ STREAM));
+    let rng = &mut Rng::new(world.plan.seed ^ STREAM);
+    let lost = draw_victims(&map, id, rng);
+    if begin_resharding(world, id, &lost, rng) {
+        cases.insert("a site is lost in a split or merge", 1);
+    }
+    let map = world.nodes.map();
     let predictions = predict(&map, &lost);
     let is = |name: &str, outcome| predictions.iter().any(|it| it.namespace == name && it.outcome == outcome);
     destroy(world, &lost);
+    if is("system", Outcome::Serves) && map.data_nodes().any(|node| !lost.contains(&node)) {
+        create_namespace(world)?;
+        cases.insert("a namespace is created without a region", 1);
+    }
 
-    let assessed = assess(&map, &surviving_logs(&world.nodes));
+    let assessed = assess(&world.nodes.map(), &surviving_logs(&world.nodes));
     if assessed.is_err() != is("system", Outcome::Lost) {
         return Err(Failure::Invariant(format!("regions: the recovery {assessed:?} contradicts {predictions:?}")));
     }
@@ -80,6 +93,57 @@ fn draw_victims(map: &ClusterMap, id: NamespaceId, rng: &mut Rng) -> BTreeSet<u6
     if rng.one_in(3) { &all - &region } else { region }
 }
 
+/// Begins to split or merge a shard that is about to be lost, if another site keeps serving. Returns whether that is under way.
+fn begin_resharding(world: &mut World, id: NamespaceId, lost: &BTreeSet<u64>, rng: &mut Rng) -> bool {
+    let map = world.nodes.map();
+    let serves =
+        predict(&map, lost).iter().any(|it| it.namespace == Convergence::NAMESPACE && it.outcome == Outcome::Serves);
+    let doomed = Vec::from_iter(map.shards.iter().filter(|(_, record)| {
+        map.parent_of(record.namespace) == id && record.replicas.iter().any(|node| lost.contains(node))
+    }));
+    if !serves || doomed.is_empty() || map.namespaces[&id].layout != Layout::Sharded {
+        return false;
+    }
+    let (&shard, record) = pick(rng, &doomed);
+    let split = AdminCommand::Split { shard, at: Some(record.slots.end) };
+    suggest(world, &if record.slots.start > 0 && rng.one_in(2) { AdminCommand::Merge { shard } } else { split });
+    for _ in 0..RESHARDING_STEPS {
+        world.run_for(Duration::from_millis(1));
+        if world
+            .nodes
+            .map()
+            .shards
+            .iter()
+            .any(|(other, record)| record.parent() == Some(shard) || (*other == shard && record.merging.is_some()))
+        {
+            return true;
+        }
+    }
+    false
+}
+
+/// A new namespace must start on the nodes that are left, although the map still has the others.
+fn create_namespace(world: &mut World) -> Result<(), Failure> {
+    let settings = NamespaceSettings { replicas: Some(1), ..NamespaceSettings::default() };
+    let command =
+        AdminCommand::CreateNamespace { name: LATE.into(), layout: Layout::Sharded, shards: Some(4), settings };
+    repeat(
+        world,
+        |world| suggest(world, &command),
+        |w| {
+            let map = w.nodes.map();
+            let is_ready = map.namespace(LATE).is_some_and(|(id, _)| map.is_ready(id));
+            (!is_ready).then(|| "a namespace that was created after the loss does not start".to_owned())
+        },
+    )
+}
+
+fn suggest(world: &mut World, command: &AdminCommand) {
+    if let Ok(leader) = world.nodes.leader_of(ShardId::SYSTEM) {
+        world.suggest_at(leader, command);
+    }
+}
+
 fn destroy(world: &mut World, lost: &BTreeSet<u64>) {
     world.note(format!("the nodes {lost:?} are lost for good"));
     for node in lost.iter().copied().map(NodeId) {
@@ -113,11 +177,7 @@ fn recover(world: &mut World, lost: &BTreeSet<u64>, recovery: &Recovery) -> Resu
 
     let (nodes, inherited, emptied) = (lost.clone(), sources.keys().copied().collect(), recovery.emptied.clone());
     let command = AdminCommand::Lose { nodes, inherited, emptied };
-    let submit = |world: &mut World| {
-        if let Ok(leader) = world.nodes.leader_of(ShardId::SYSTEM) {
-            world.suggest_at(leader, &command);
-        }
-    };
+    let submit = |world: &mut World| suggest(world, &command);
     repeat(world, submit, |w| {
         let map = w.nodes.map();
         lost.iter()
