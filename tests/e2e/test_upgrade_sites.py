@@ -1,6 +1,6 @@
 """Sites of release 0.2.0 that have unmerged writes are upgraded one node at a time, and converge."""
 
-import os
+from pathlib import Path
 
 from .harness import proc
 from .harness.contents import connect, differing, dump
@@ -8,7 +8,9 @@ from .harness.nodes import Nodes
 from .harness.restores import succeeds
 from .harness.sites import REGIONS, create, describe, log_in, synchronize, wait_for_collection
 
+RELEASED = Path(__file__).parents[2] / ".cache/releases/e420d3f3/polder"
 LONG = b"v" * 100_000
+DOOMED = 20
 LATER = 4_000_000_000
 FUNCTION = "#!lua name={0}\nredis.register_function('{0}', function() return 1 end)"
 
@@ -22,7 +24,7 @@ class Mixed(Nodes):
         self.rounds = 0
 
     def launcher(self, index: int) -> list[str]:
-        return self.command if index in self.upgraded else [os.environ["E2E_OLD_BIN"]]
+        return self.command if index in self.upgraded else [str(RELEASED)]
 
     def write_alone(self, index: int) -> None:
         """Starts a node while the others are stopped, and stops it with writes that no other site has."""
@@ -64,17 +66,22 @@ class Mixed(Nodes):
             assert [*counts, sum(map(int, client.call("HVALS", "cart")))] == [self.rounds] * 3
             assert client.call("EXISTS", *(f"doomed:{number + 1}" for number in range(self.rounds))) == 0
             assert (client.call("GET", "long"), client.call("EXPIRETIME", "long")) == (LONG, LATER + self.rounds)
+            # A key that arrives expired is counted until the next sweep.
+            count = 4 + DOOMED - self.rounds
+            proc.wait_for("the expired keys to go", lambda client=client, count=count: client.call("DBSIZE") == count)
             client.close()
         wait_for_collection(self.nodes[0], "carts")
         first, *others = (dump(connect(node, "carts")) for node in self.nodes)
-        assert not any(differing(first, other) for other in others)
+        assert [differing(first, other) for other in others] == [[], []]
 
 
 def test_sites_with_unmerged_writes_are_upgraded_and_converge():
     with Mixed().start() as system:
         create(system.nodes[0], "carts", sites=REGIONS)
         clients = [log_in(node, "carts") for node in system.nodes]
-        clients[0].call("MSET", "long", LONG, *(word for number in range(20) for word in (f"doomed:{number + 1}", 1)))
+        clients[0].call(
+            "MSET", "long", LONG, *(word for number in range(DOOMED) for word in (f"doomed:{number + 1}", 1))
+        )
         clients[0].call("FUNCTION", "LOAD", FUNCTION.format("early"))
         synchronize(*clients)
 
