@@ -209,3 +209,7 @@ def test_a_namespace_that_is_created_in_an_outage_starts_on_the_other_nodes():
         late = [shard for shard in system.status(0)["shards"] if shard["namespace"] == "late"]
         assert len(late) == 3
         assert all(3 not in shard["replicas"] for shard in late)
+        flags = ("--layout=single", "--replicas=1", "--site=eu", "--site=ap")
+        code, said = system.admin(0, "namespace", "create", "far", *flags)
+        assert code == 1
+        assert "cannot start until nodes return: n3" in said

@@ -51,7 +51,8 @@ impl ClusterMap {
     }
 
     /// Whether a shard is on either side of a split or a merge.
-    pub(crate) fn is_resharding(&self, shard: u32) -> bool {
+    #[must_use]
+    pub fn is_resharding(&self, shard: u32) -> bool {
         self.shards.iter().any(|(id, record)| record.partner().is_some_and(|partner| partner == shard || *id == shard))
     }
 

@@ -57,7 +57,7 @@ impl<'a> Topology<'a> {
     }
 
     /// The staying nodes whose role and region allow them a replica of a namespace.
-    pub(crate) fn holders(self, namespace: NamespaceId) -> impl Iterator<Item = u64> {
+    pub fn holders(self, namespace: NamespaceId) -> impl Iterator<Item = u64> {
         self.staying().filter(move |node| self.may_hold(*node, namespace))
     }
 

@@ -8,10 +8,12 @@ use api::{
     Conditions, CreateNamespace, Endpoint, Error, ErrorCode, NAMESPACE_TIMEOUT, Namespace, NamespaceList,
     NamespaceResize, NamespaceShard, PubSubScope, UpdateNamespace,
 };
+use cluster::placement::stuck;
 use cluster::{
     AdminCommand, ClusterMap, Consistency, Eligibility, Layout, NamespaceId, NamespaceRecord, NamespaceSettings,
-    Refusal,
+    Refusal, SiteState,
 };
+use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
@@ -20,6 +22,9 @@ use tokio::time::{Instant, timeout};
 
 /// How long the hosts of all nodes may take to resolve. Those that do not are taken for other machines.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A creation waits for a node that has been unreachable for less than this.
+const OUTAGE_MIN: Duration = Duration::from_secs(10);
 
 /// The default level of a namespace with sites: reads at the leader of the client's site.
 const AVAILABLE: &str = "available";
@@ -71,9 +76,33 @@ pub async fn create(node: &Node, request: CreateNamespace) -> Result<Namespace, 
     let before = commit(node, &name, &command, has_port).await?;
     // A lagging map may still hold a deleted namespace of this name.
     let is_new = |id| !before.namespaces.contains_key(&id);
-    await_everywhere(node, &name, &|map| map.namespace(&name).is_some_and(|(id, _)| is_new(id) && is_ready(map, id)))
-        .await?;
+    let created = |map: &ClusterMap| map.namespace(&name).map(|(id, _)| id).filter(|id| is_new(*id));
+    let is_decided = |map: &ClusterMap, id| is_ready(map, id) || awaited_nodes(node, map, id).is_some();
+    await_everywhere(node, &name, &|map| created(map).is_some_and(|id| is_decided(map, id))).await?;
+    let map = current_map(node);
+    if let Some(nodes) = created(&map).and_then(|id| awaited_nodes(node, &map, id)) {
+        let why = format!("namespace {name:?} is created, but a part of it cannot start until nodes return: {nodes}");
+        return Err(Error::new(ErrorCode::NotPropagated, why));
+    }
     get(node, &name)
+}
+
+/// The long unreachable nodes without which a new shard of a namespace cannot start, if no others can take their place.
+fn awaited_nodes(node: &Node, map: &ClusterMap, id: NamespaceId) -> Option<String> {
+    let mut silent = node.membership.cluster_view(clock::now()).silent;
+    silent.retain(|_, unheard_for| *unheard_for >= OUTAGE_MIN);
+    let is_blocked = |shard: &u32| {
+        let record = &map.shards[shard];
+        let reachable = map.topology().holders(record.namespace).filter(|node| !silent.contains_key(node));
+        map.parent_of(record.namespace) == id && reachable.count() <= record.replicas.len() / 2
+    };
+    let blocked = stuck(map, &silent).into_iter().filter(|stuck| stuck.shards.iter().any(is_blocked));
+    let show = |node: u64| match map.nodes.get(&node).filter(|record| !record.region.is_empty()) {
+        Some(record) => format!("n{node} in {}", record.region),
+        None => format!("n{node}"),
+    };
+    let missing = BTreeSet::from_iter(blocked.flat_map(|stuck| stuck.missing));
+    (!missing.is_empty()).then(|| Vec::from_iter(missing.into_iter().map(show)).join(", "))
 }
 
 /// Changes a namespace's settings, and begins its resize.
@@ -274,7 +303,8 @@ fn is_ready(map: &ClusterMap, id: NamespaceId) -> bool {
 }
 
 fn describe_resize(map: &ClusterMap, copies: &[NamespaceId]) -> Option<NamespaceResize> {
-    let resizes = copies.iter().filter_map(|id| {
+    let is_attached = |id: &&NamespaceId| map.site(**id).is_none_or(|site| site.state != SiteState::Detached);
+    let resizes = copies.iter().filter(is_attached).filter_map(|id| {
         let wanted = &map.namespaces.get(id)?.resize.as_ref()?.first_slots;
         let present = map.shards_of(*id).map(|(_, shard)| shard.slots.start).collect();
         let steps_left = wanted.symmetric_difference(&present).count() as u32;

@@ -158,6 +158,9 @@ fn explain(map: &ClusterMap, lost: &[u64], recovery: &Recovery, sizes: &BTreeMap
     for (shard, record) in &map.shards {
         let outcome = match recovery.recovery_sources.get(shard) {
             Some((node, end)) => format!("from n{node}, whose log ends at entry {} of term {}", end.index, end.term),
+            None if recovery.emptied.contains(shard) && map.is_resharding(*shard) => {
+                "EMPTY: its split or merge has lost a shard".to_owned()
+            }
             None if recovery.emptied.contains(shard) => "EMPTY: no replica is left".to_owned(),
             None => continue,
         };

@@ -54,12 +54,13 @@ impl ReadKeys {
 
 /// The fields that a lock could be made of.
 fn fields_of(command: &Command) -> impl Iterator<Item = &Bytes> {
-    let count = match command.name() {
-        "hexists" | "hget" => 1,
-        "hset" | "hmset" => usize::MAX,
-        _ => 0,
+    let (count, step) = match command.name() {
+        "hexists" | "hget" | "hincrby" => (1, 1),
+        "hmget" => (usize::MAX, 1),
+        "hset" | "hmset" => (usize::MAX, 2),
+        _ => (0, 1),
     };
-    command.args.iter().skip(2).step_by(2).take(count)
+    command.args.iter().skip(2).step_by(step).take(count)
 }
 
 /// Whether a write would create this key as a lock does. Increments add up, so only a test for a hash marks them as a lock's.

@@ -170,7 +170,9 @@ fn a_script_that_creates_a_key_which_it_found_absent_is_a_condition() {
             assert_eq!(run(&mut shard, "DEL k"), Reply::Integer((!refuses).into()), "{lock}");
         }
         assert_eq!(eval(&mut shard, "HGET h apples; HINCRBY h apples 1"), Reply::Null);
-        assert_eq!(is_refused(&eval(&mut shard, "HEXISTS h lock; HSET h other 1 lock me")), refuses);
+        for lock in ["HEXISTS h a; HSET h other 1 a me", "HEXISTS h b; HINCRBY h b 1", "HMGET h apples c; HSET h c 1"] {
+            assert_eq!(is_refused(&eval(&mut shard, lock)), refuses, "{lock}");
+        }
         for other in ["GET n; INCR n; SET n 5", "GET n; SET n 6", "GET n; DEL n; SET n 7", "GET a; SUNIONSTORE b a"] {
             assert_eq!(eval(&mut shard, other), Reply::Null, "{other}");
         }
