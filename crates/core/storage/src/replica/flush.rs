@@ -40,6 +40,8 @@ struct Portion {
     // Oldest first.
     tables: Vec<Arc<Frozen>>,
     applied: Applied,
+    /// False if the active memtable is left out, because snapshots or failed flushes have frozen too many.
+    is_whole: bool,
 }
 
 impl Replica {
@@ -66,6 +68,19 @@ impl Store {
         if portions.is_empty() {
             return Ok(FlushReport::default());
         }
+        let partial = Vec::from_iter(portions.iter().filter(|it| !it.is_whole).map(|it| Arc::clone(&it.replica)));
+        let mut report = self.flush_portions(portions)?;
+        // The next memtable that these replicas freeze has the rest, even if a snapshot freezes it first.
+        let rest = Vec::from_iter(partial.into_iter().filter_map(Portion::take));
+        if !rest.is_empty() {
+            let more = self.flush_portions(rest)?;
+            (report.keys, report.bytes) = (report.keys + more.keys, report.bytes + more.bytes);
+        }
+        shared.large_bytes.fetch_sub(large_bytes, Relaxed);
+        Ok(report)
+    }
+
+    fn flush_portions(&self, portions: Vec<Portion>) -> Result<FlushReport, EngineError> {
         let report = match self.write(&portions, Purpose::State) {
             Err(EngineError::Full(_)) if is_removal(&portions) => self.write(&portions, Purpose::Removal),
             written => written,
@@ -74,7 +89,6 @@ impl Store {
             portion.update_cache();
             portion.release();
         }
-        shared.large_bytes.fetch_sub(large_bytes, Relaxed);
         Ok(report)
     }
 
@@ -115,7 +129,7 @@ impl Portion {
         let (prefix, owner, ranges) = (replica.prefix(&state), state.owner, Arc::clone(&state.ranges));
         let (tables, cache) = (state.frozen.clone(), state.cache.clone());
         drop(state);
-        Some(Portion { replica, prefix, record, owner, cache, ranges, tables, applied })
+        Some(Portion { replica, prefix, record, owner, cache, ranges, tables, applied, is_whole: all_frozen })
     }
 
     fn layers(&self, span: Span<'_>) -> Layers<'_> {

@@ -28,7 +28,6 @@ fn failed_flushes_lose_nothing_and_stay_bounded() {
     let snapshot = replica.snapshot().unwrap();
     mem.heal();
     store.flush().unwrap();
-    store.flush().unwrap();
     assert_eq!(replica.flushed(), at(19));
     assert_eq!(store.memory(), MemoryUse { cache: store.memory().cache, ..MemoryUse::default() });
     assert_eq!(drained(&snapshot, 10).len(), 20);
