@@ -363,10 +363,12 @@ declare namespace Api {
     layout: Layout;
     name: string;
     port?: number | null;
+    pubsub?: PubSubScope | null;
     regions?: string[];
     replicas?: number | null;
     shards?: number | null;
     sites?: string[];
+    survive?: Survival | null;
   }
   interface CreateRole {
     name: string;
@@ -691,6 +693,12 @@ declare namespace Api {
     missing: number[];
     nodes: NodeLogLevel[];
   }
+  interface Loss {
+    namespaces: NamespaceLoss[];
+    nodes: number[];
+    without: string[];
+  }
+  type LossOutcome = "serves" | "needs-recovery" | "lost";
   interface MeteredUsage {
     bytes_between_zones: number;
     bytes_in: number;
@@ -715,12 +723,14 @@ declare namespace Api {
     layout: Layout;
     name: string;
     port: number | null;
+    pubsub?: PubSubScope | null;
     ready: boolean;
     regions: string[];
     replicas: number;
     resize?: NamespaceResize | null;
     shards: NamespaceShard[];
     sites?: Site[];
+    survive?: Survival | null;
   }
   interface NamespaceCost {
     budget: Money | null;
@@ -732,6 +742,11 @@ declare namespace Api {
   }
   interface NamespaceList {
     namespaces: Namespace[];
+  }
+  interface NamespaceLoss {
+    name: string;
+    outcome: LossOutcome;
+    reason: string;
   }
   interface NamespacePrivacy {
     allowed_regions: string[];
@@ -832,7 +847,9 @@ declare namespace Api {
     moving: { [key: string]: number[] };
     next: PlannedStep[];
     paused: boolean;
+    region_losses?: Loss[];
     regional_shortages: { [key: string]: [number, number] };
+    round_trips?: RegionRoundTrip[];
     shortage: [number, number] | null;
     silent: { [key: string]: number };
     splitting: { [key: string]: number };
@@ -881,6 +898,7 @@ declare namespace Api {
     pattern: string;
     since: string;
   }
+  type PubSubScope = "site" | "all-sites";
   interface PublishRestore {
     inheritance?: { [key: string]: unknown } | null;
     rolled_back?: string[];
@@ -929,6 +947,10 @@ declare namespace Api {
   }
   interface RedisResponse {
     replies: RedisReply[];
+  }
+  interface RegionRoundTrip {
+    regions: string[];
+    round_trip_us: number;
   }
   interface RegisterCheck {
     deregister_after_ms?: number | null;
@@ -1320,6 +1342,7 @@ declare namespace Api {
     items: SubjectItem[];
     next: string | null;
   }
+  type Survival = "zone" | "region";
   interface TagKey {
     db?: number;
     key: Blob;
@@ -1367,10 +1390,12 @@ declare namespace Api {
     conditions?: Conditions | null;
     consistency?: string | null;
     port?: number | null;
+    pubsub?: PubSubScope | null;
     regions?: string[] | null;
     replicas?: number | null;
     shards?: number | null;
     sites?: string[] | null;
+    survive?: Survival | null;
   }
   interface UpdateQuota {
     bandwidth?: number | null;
