@@ -204,6 +204,8 @@ def test_a_wait_for_sites_does_not_confirm_what_a_restore_discards(tmp_path):
 def test_a_namespace_that_is_created_in_an_outage_starts_on_the_other_nodes():
     with Nodes(dict(SETTINGS), zones=REGIONS).start() as system:
         node = system.nodes[0]
+        # The first creation waits until every node has registered.
+        create(node, "early")
         system.kill_node(2)
         succeeds(node, "namespace", "create", "late", "--layout", "sharded", "--shards", 3, "--replicas", 1)
         late = [shard for shard in system.status(0)["shards"] if shard["namespace"] == "late"]
