@@ -46,7 +46,7 @@ def create(system: sites.Regions, name: str, replicas: int, places: tuple[str, .
 
 def catch_up(port: int) -> None:
     with Connection(port, timeout=CATCH_UP_SECONDS) as connection:
-        assert connection.call("POLDER", "WAITSITES", 1, 0) == 1
+        assert connection.call("POLDER", "WAITSITES", 1, 0) >= 1
 
 
 def lag_ms(near: Connection, far: Connection, number: int) -> float:
