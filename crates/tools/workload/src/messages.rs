@@ -4,13 +4,13 @@
 //! A deposed leader may publish late, so a message is excused if a leader was elected while its request was under way. The shell reports
 //! messages and elections, so the workload runs only in the simulator. It asks for its pipelines to be sent in two pieces.
 
-use crate::calls::{broken, calls_of};
+use crate::calls::{Answer, broken, calls_of};
 use crate::key_pool::{KeyPool, UseLimit};
 use crate::options::{Pace, words};
 use crate::{ClientId, Namespace, Observation, Operation, Options, Request, Step, Violation, Workload};
 use bytes::Bytes;
 use command::Reply;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use stdx::{Mono, Rng};
 
 const NAME: &str = "messages";
@@ -32,6 +32,9 @@ pub struct Messages {
     tokens: BTreeMap<Bytes, u64>,
     /// The messages of each channel in the order of arrival, and whether each is excused.
     published: BTreeMap<Bytes, Vec<(Bytes, bool)>>,
+    /// The last words of the commands in requests of unknown outcome. Those may still run after the final reads.
+    abandoned: BTreeSet<Bytes>,
+    is_concluding: bool,
 }
 
 impl Messages {
@@ -39,13 +42,15 @@ impl Messages {
     #[must_use]
     pub fn new(options: &Options) -> Messages {
         let options = &Options { namespaces: vec![Namespace::Plain], keys: KEYS, ..options.clone() };
-        let (tokens, published) = Default::default();
+        let (tokens, published, abandoned) = Default::default();
         Messages {
             pace: Pace::new(options),
             pool: KeyPool::new(options, NAME, USE_LIMIT),
             elections: 0,
             tokens,
             published,
+            abandoned,
+            is_concluding: false,
         }
     }
 
@@ -101,7 +106,11 @@ impl Workload for Messages {
         })
     }
 
-    fn ended(&mut self, _operation: &Operation) {}
+    fn ended(&mut self, operation: &Operation) {
+        if calls_of(0, operation).any(|call| call.answer == Answer::Unknown) {
+            self.abandoned.extend(operation.request.commands.iter().filter_map(|words| words.last().cloned()));
+        }
+    }
 
     fn sends_in_pieces(&self) -> bool {
         true
@@ -110,6 +119,7 @@ impl Workload for Messages {
     fn observe(&mut self, observation: Observation<'_>) {
         match observation {
             Observation::Election => self.elections += 1,
+            Observation::Message { payload, .. } if self.is_concluding && self.abandoned.contains(payload) => {}
             Observation::Message { channel, payload } if channel.starts_with(self.pool.prefix().as_bytes()) => {
                 let is_excused = self.tokens.get(payload).is_some_and(|elections| *elections < self.elections);
                 self.published.entry(channel.clone()).or_default().push((payload.clone(), is_excused));
@@ -119,6 +129,7 @@ impl Workload for Messages {
     }
 
     fn conclusion(&mut self) -> Vec<Request> {
+        self.is_concluding = true;
         self.pool.conclusion(|key| words(&[b"LRANGE", key, b"0", b"-1"]))
     }
 
