@@ -1,6 +1,7 @@
 //! Which commands an available namespace serves. Its sites write concurrently, so every write needs a rule for merging.
 
 use crate::{Command, Group, Reply};
+use bytes::Bytes;
 
 /// Limit on a value, field or member in an available namespace, in bytes. One message holds the concurrent values of all sites.
 pub const MERGED_VALUE_BYTES_MAX: usize = 8 << 20;
@@ -16,6 +17,16 @@ pub enum Merging {
     ConditionalFrom(usize),
     /// It is refused, for this reason.
     Refused(&'static str),
+}
+
+/// Which words after the key are fields that a script could use as a lock.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum LockFields {
+    None,
+    First,
+    All,
+    /// Each is followed by its value.
+    Pairs,
 }
 
 const CONDITIONS: &str =
@@ -55,6 +66,17 @@ impl Command {
         };
         let name = self.spec.name.to_ascii_uppercase();
         Err(Reply::Error(format!("NOMERGE an available namespace refuses this {name}: {why}").into()))
+    }
+
+    /// The fields of a hash that a script could use as a lock.
+    pub fn lock_fields(&self) -> impl Iterator<Item = &Bytes> {
+        let (count, step) = match self.spec.lock_fields {
+            LockFields::None => (0, 1),
+            LockFields::First => (1, 1),
+            LockFields::All => (usize::MAX, 1),
+            LockFields::Pairs => (usize::MAX, 2),
+        };
+        self.args.iter().skip(2).step_by(step).take(count)
     }
 
     fn has_condition(&self, from: usize) -> bool {

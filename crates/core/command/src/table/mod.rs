@@ -25,7 +25,7 @@ pub use index::{COMMAND_COUNT, lookup, specs};
 pub use keyspec::{Begin, Find, KeyFlag, KeyRange, KeySpec};
 pub use traits::Trait;
 
-use crate::Merging;
+use crate::merging::{LockFields, Merging};
 use std::fmt;
 use traits::Traits;
 
@@ -98,6 +98,8 @@ pub struct Spec {
     pub channels: Channels,
     /// How it behaves in an available namespace.
     pub merging: Merging,
+    /// The fields of a hash that a script could use as a lock.
+    pub(crate) lock_fields: LockFields,
     /// The first word that may be a glob pattern. Rows of the group `PubSub` need none.
     pub(crate) patterns_from: Option<u8>,
     /// Whether Polder serves it; parsing any other gives an error.
@@ -148,6 +150,7 @@ impl Spec {
             asks: Asks::Nothing,
             channels: Channels::None,
             merging: Merging::Merges,
+            lock_fields: LockFields::None,
             patterns_from: None,
             served: true,
             keys: &[],
@@ -214,6 +217,11 @@ impl Spec {
 
     const fn channels(mut self, channels: Channels) -> Spec {
         self.channels = channels;
+        self
+    }
+
+    const fn lock_fields(mut self, fields: LockFields) -> Spec {
+        self.lock_fields = fields;
         self
     }
 

@@ -109,6 +109,10 @@ pub enum Trait {
     /// In an available namespace, changes only the cells that its arguments name, as all commands on strings and hashes
     /// do.
     NamesItsCells,
+    /// Tells only whether its keys or fields exist.
+    TestsExistence,
+    /// Adds to a number.
+    Increments,
 }
 
 const _: () = assert!(Trait::VARIANTS.len() <= u64::BITS as usize, "a set of traits needs more bits");

@@ -4,7 +4,7 @@ use crate::ctx::Ctx;
 use crate::dispatch;
 use crate::reply::{Outcome, Stop, fail};
 use bytes::Bytes;
-use command::{Command, Flag, Group, Reply};
+use command::{Command, Flag, Group, Reply, Trait};
 use std::collections::BTreeMap;
 
 const CONDITIONAL_WRITE: &str = "NOMERGE an available namespace refuses a script that creates a key or field which it has found absent: like NX, that would have a winner in each site; `--conditions site` allows that";
@@ -33,11 +33,11 @@ impl ReadKeys {
     pub(crate) fn check(&mut self, ctx: &mut Ctx<'_>, command: &Command) -> Outcome<()> {
         let db = ctx.env.db;
         let keys = command.keys().map(|key| (db, key.clone(), None));
-        let fields = fields_of(command).map(|field| (db, command.args[1].clone(), Some(field.clone())));
+        let fields = command.lock_fields().map(|field| (db, command.args[1].clone(), Some(field.clone())));
         let targets = Vec::from_iter(keys.chain(fields));
         if !command.spec.is_write() {
             for target in targets.into_iter().take(READS_MAX - self.0.len()) {
-                *self.0.entry(target).or_default() |= matches!(command.name(), "exists" | "hexists");
+                *self.0.entry(target).or_default() |= command.spec.has(Trait::TestsExistence);
             }
             return Ok(());
         }
@@ -52,25 +52,13 @@ impl ReadKeys {
     }
 }
 
-/// The fields that a lock could be made of.
-fn fields_of(command: &Command) -> impl Iterator<Item = &Bytes> {
-    let (count, step) = match command.name() {
-        "hexists" | "hget" | "hincrby" => (1, 1),
-        "hmget" => (usize::MAX, 1),
-        "hset" | "hmset" => (usize::MAX, 2),
-        _ => (0, 1),
-    };
-    command.args.iter().skip(2).step_by(step).take(count)
-}
-
 /// Whether a write would create this key as a lock does. Increments add up, so only a test for a hash marks them as a lock's.
 fn is_conditional(command: &Command, key: &Bytes, is_test: bool) -> bool {
-    match (command.spec.group, command.name()) {
+    match command.spec.group {
         _ if !command.spec.flags.has(Flag::DenyOom) => false,
-        (_, "incr" | "incrby" | "incrbyfloat" | "decr" | "decrby" | "hincrbyfloat" | "zincrby") => false,
-        (_, "hincrby") => is_test,
-        (Group::String, _) => true,
-        (Group::Hash | Group::Set | Group::SortedSet, _) => *key == command.args[1],
+        _ if command.spec.has(Trait::Increments) => is_test && command.lock_fields().next().is_some(),
+        Group::String => true,
+        Group::Hash | Group::Set | Group::SortedSet => *key == command.args[1],
         _ => false,
     }
 }

@@ -10,7 +10,8 @@ use crate::table::keyspec::KeyFlag::{Access, Delete, Incomplete, Insert, Ow, Rm,
 use crate::table::keyspec::{after, at, span};
 use crate::table::traits::Trait::{
     AnsweredEarly, BulkWrite, CoversAllKeys, EveryShard, IgnoresValues, KeysByPattern, ListsKeys, NamesItsCells,
-    NeedsConnection, NeedsOwner, OnlyRemoves, RandomReply, Renames, SlotCursor, SpansNamespace, UnboundedScan,
+    NeedsConnection, NeedsOwner, OnlyRemoves, RandomReply, Renames, SlotCursor, SpansNamespace, TestsExistence,
+    UnboundedScan,
 };
 
 #[rustfmt::skip] // One command a paragraph reads as a table.
@@ -31,7 +32,7 @@ pub(in crate::table) const ROWS: &[Spec] = &[
         .doc("O(N), N keys.", "Counts the keys that exist; a key named twice counts twice.")
         .syntax("key [key ...]").flags(&[Readonly, Fast]).keys(&[span(1, -1, 1, &[Ro])])
         .tips(&["request_policy:multi_shard", "response_policy:agg_sum"])
-        .traits(&[IgnoresValues]),
+        .traits(&[IgnoresValues, TestsExistence]),
     Spec::new("expire", Generic, -3, "1.0.0").doc("O(1)", "Sets a key's TTL in seconds.")
         .syntax("key seconds [NX | XX | GT | LT]").flags(&[Write, Fast]).keys(&[at(1, &[Rw, Update])])
         .merging(Merging::ConditionalFrom(3)).traits(&[NamesItsCells]),

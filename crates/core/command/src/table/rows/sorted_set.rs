@@ -6,7 +6,7 @@ use crate::table::flag::Flag::{Blocking, DenyOom, Fast, Readonly, Write};
 use crate::table::group::Group::SortedSet;
 use crate::table::keyspec::KeyFlag::{Access, Delete, Ow, Ro, Rw, Update};
 use crate::table::keyspec::{at, counted, span};
-use crate::table::traits::Trait::{BulkWrite, NamesItsCells, OnlyRemoves, RandomReply, TimeoutFirst};
+use crate::table::traits::Trait::{BulkWrite, Increments, NamesItsCells, OnlyRemoves, RandomReply, TimeoutFirst};
 
 #[rustfmt::skip] // One command a paragraph reads as a table.
 pub(in crate::table) const ROWS: &[Spec] = &[
@@ -44,7 +44,7 @@ pub(in crate::table) const ROWS: &[Spec] = &[
         .traits(&[BulkWrite]),
     Spec::new("zincrby", SortedSet, 4, "1.2.0").doc("O(log(N)), N members of the set.", "Adds to the score of a member.")
         .syntax("key increment member").flags(&[Write, DenyOom, Fast]).keys(&[at(1, &[Rw, Access, Update])])
-        .merging(Merging::ConditionalFrom(2)).traits(&[NamesItsCells]),
+        .merging(Merging::ConditionalFrom(2)).traits(&[Increments, NamesItsCells]),
     Spec::new("zinter", SortedSet, -3, "6.2.0")
         .doc("O(N*M), N members of the smallest set, M sets.", "The members that all sorted sets have.")
         .syntax("numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE <SUM | MIN | MAX>] [WITHSCORES]").flags(&[Readonly])

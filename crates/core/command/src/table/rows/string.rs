@@ -6,7 +6,7 @@ use crate::table::flag::Flag::{DenyOom, Fast, Readonly, Write};
 use crate::table::group::Group::String;
 use crate::table::keyspec::KeyFlag::{Access, Delete, Insert, Ow, Rm, Ro, Rw, Update, VariableFlags};
 use crate::table::keyspec::{at, counted_pairs, span};
-use crate::table::traits::Trait::{IgnoresValues, OnlyRemoves, OverwritesString};
+use crate::table::traits::Trait::{IgnoresValues, Increments, OnlyRemoves, OverwritesString};
 
 #[rustfmt::skip] // One command a paragraph reads as a table.
 pub(in crate::table) const ROWS: &[Spec] = &[
@@ -14,9 +14,11 @@ pub(in crate::table) const ROWS: &[Spec] = &[
         .syntax("key value").flags(&[Write, DenyOom, Fast]).keys(&[at(1, &[Rw, Insert])])
         .merging(Merging::EDITS),
     Spec::new("decr", String, 2, "1.0.0").doc("O(1)", "Subtracts one from an integer.")
-        .syntax("key").flags(&[Write, DenyOom, Fast]).keys(&[at(1, &[Rw, Access, Update])]),
+        .syntax("key").flags(&[Write, DenyOom, Fast]).keys(&[at(1, &[Rw, Access, Update])])
+        .traits(&[Increments]),
     Spec::new("decrby", String, 3, "1.0.0").doc("O(1)", "Subtracts from an integer.")
-        .syntax("key decrement").flags(&[Write, DenyOom, Fast]).keys(&[at(1, &[Rw, Access, Update])]),
+        .syntax("key decrement").flags(&[Write, DenyOom, Fast]).keys(&[at(1, &[Rw, Access, Update])])
+        .traits(&[Increments]),
     Spec::new("delex", String, -2, "8.4.0").doc("O(N), N bytes of the string.", "Deletes a key, if its value or digest meets a condition.")
         .syntax("key [IFEQ value | IFNE value | IFDEQ digest | IFDNE digest]").flags(&[Write, Fast])
         .keys(&[at(1, &[Rw, Delete, VariableFlags])]).needs_cluster_version(16)
@@ -41,11 +43,14 @@ pub(in crate::table) const ROWS: &[Spec] = &[
         .deprecated("6.2.0", "SET with GET")
         .merging(Merging::Conditional),
     Spec::new("incr", String, 2, "1.0.0").doc("O(1)", "Adds one to an integer.")
-        .syntax("key").flags(&[Write, DenyOom, Fast]).keys(&[at(1, &[Rw, Access, Update])]),
+        .syntax("key").flags(&[Write, DenyOom, Fast]).keys(&[at(1, &[Rw, Access, Update])])
+        .traits(&[Increments]),
     Spec::new("incrby", String, 3, "1.0.0").doc("O(1)", "Adds to an integer.")
-        .syntax("key increment").flags(&[Write, DenyOom, Fast]).keys(&[at(1, &[Rw, Access, Update])]),
+        .syntax("key increment").flags(&[Write, DenyOom, Fast]).keys(&[at(1, &[Rw, Access, Update])])
+        .traits(&[Increments]),
     Spec::new("incrbyfloat", String, 3, "2.6.0").doc("O(1)", "Adds to a number with a fraction.")
-        .syntax("key increment").flags(&[Write, DenyOom, Fast]).keys(&[at(1, &[Rw, Access, Update])]),
+        .syntax("key increment").flags(&[Write, DenyOom, Fast]).keys(&[at(1, &[Rw, Access, Update])])
+        .traits(&[Increments]),
     Spec::new("lcs", String, -3, "7.0.0")
         .doc("O(N*M), the lengths of the two strings.", "The longest common subsequence of two strings.")
         .syntax("key1 key2 [LEN] [IDX] [MINMATCHLEN min-match-len] [WITHMATCHLEN]").flags(&[Readonly])

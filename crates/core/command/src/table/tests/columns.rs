@@ -88,6 +88,8 @@ const TRAITS: &[(Trait, &str)] = &[
         function|load function|restore function|stats"),
     (Trait::Configures, "config|set"),
     (Trait::NamesItsCells, "del expire pexpire sadd srem unlink zadd zincrby zrem"),
+    (Trait::TestsExistence, "exists hexists"),
+    (Trait::Increments, "decr decrby hincrby hincrbyfloat incr incrby incrbyfloat zincrby"),
 ];
 
 #[test]
