@@ -11,6 +11,7 @@ fn namespace(name: &str, layout: Layout, first_slots: &[u16]) -> NamespacePlan {
         retention: Retention::default(),
         initial_shards: 1,
         privacy: None,
+        checks_scripts: false,
     }
 }
 
@@ -172,6 +173,22 @@ fn privacy_rules_come_with_a_namespace_and_go_with_an_abort() {
     assert_eq!(have_rules(&hidden), [false, true], "retention must not touch the live data");
     assert_eq!(have_rules(&after(&hidden, publish(&hidden, id))), [true, true]);
     assert_eq!(have_rules(&after(&hidden, RestoreChange::Abort(id).into())), [false, false]);
+}
+
+#[test]
+fn a_new_namespace_gets_the_script_check_of_its_backup_and_an_existing_one_keeps_its_own() {
+    let restore = |map: &ClusterMap, checks_scripts| {
+        let settings = NamespaceSettings { replicas: Some(1), sites: Some(vec!["a".into()]), ..Default::default() };
+        let plan = NamespacePlan { settings, checks_scripts, ..namespace("carts", Layout::Colocated, &[0]) };
+        let (hidden, id) = begun(map, vec![plan]);
+        after(&hidden, publish(&hidden, id))
+    };
+    let checks = |map: &ClusterMap| map.sites(map.namespace("carts").unwrap().0).unwrap().checks_scripts;
+    for in_backup in [false, true] {
+        let first =
+            restore(&ClusterMap { cluster_version: ClusterVersion::LATEST, ..map(&["a", "b", "c"]) }, in_backup);
+        assert_eq!([checks(&first), checks(&restore(&first, !in_backup))], [in_backup; 2]);
+    }
 }
 
 #[test]

@@ -131,6 +131,8 @@ fn namespace(plan: &Plan, selection: &Selection, target: &ClusterMap) -> Restore
     RestoreNamespace {
         name: selection.target.clone(),
         layout: record.layout.into(),
+        checks_scripts: sites.is_some_and(|sites| sites.checks_scripts)
+            && target.cluster_version.allows(Feature::ScriptConditions),
         first_slots: shards.iter().map(|shard| shard.slots.start).collect(),
         settings,
         initial_shards: if record.is_built_in() { count } else { record.initial_shards },
