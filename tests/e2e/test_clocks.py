@@ -5,7 +5,7 @@ import time
 
 import pytest
 
-from .harness import chaos, proc
+from .harness import chaos, proc, sites
 from .harness.alerting import events, firing
 from .harness.audit_log import audit, flush, query
 from .harness.clocks import DAY, HOUR, SETTINGS, SecureSteppedNodes, SteppedNodes
@@ -68,13 +68,17 @@ def test_one_clock_changes_nothing_and_raises_an_alert():
         assert query(system)[: len(records)] == records
 
 
-def test_a_node_that_starts_ahead_expires_nothing():
+@pytest.mark.parametrize("is_reboot", [False, True])
+def test_a_node_that_starts_ahead_expires_nothing(is_reboot):
     with SteppedNodes(SETTINGS).start() as system:
         system.settle()
         wrong = system.wait_leader()
         port, (second, third) = system.nodes[wrong].redis, {0, 1, 2} - {wrong}
         ask(port, "SET", "hour", "v", "EX", HOUR)
+        proc.wait_for("the saved times", lambda: all(system.saved_time(index).exists() for index in range(3)))
         assert system.stop() == 0
+        for index in range(3 if is_reboot else 0):
+            system.reboot(index)
 
         system.step(9 * HOUR, wrong)
         system.start_node(wrong)
@@ -92,6 +96,40 @@ def test_a_node_that_starts_ahead_expires_nothing():
         with Connection(port) as client:
             wait_until_swept(client)
             assert client.call("TTL", "hour") == pytest.approx(HOUR, abs=SLACK), "as the leader"
+
+
+@pytest.mark.parametrize("is_reboot", [False, True])
+def test_a_cut_off_site_that_starts_ahead_replaces_no_key(is_reboot):
+    with SteppedNodes(SETTINGS, zones=sites.REGIONS).start() as system:
+        sites.create(system.nodes[0], "carts", sites=sites.REGIONS)
+        eu, us, ap = (sites.log_in(node, "carts") for node in system.nodes)
+        eu.pipeline([("HSET", "cart", "a", 1), ("EXPIRE", "cart", HOUR), ("SET", "count", 5, "EX", HOUR)])
+        sites.synchronize(eu, us, ap)
+        proc.wait_for("the saved time", system.saved_time(1).exists)
+        system.kill_everything()
+
+        if is_reboot:
+            system.reboot(1)
+        system.step(2 * HOUR, 1)
+        for _ in range(2):
+            system.start_node(1)
+            proc.wait_for("the site", lambda: system.get(1, "/readyz?namespace=carts")[0] == 200)
+            with sites.log_in(system.nodes[1], "carts") as us:
+                assert us.call("SET", "code", "v", "EX", HOUR) == "OK"
+                replies = us.pipeline([("HSET", "cart", "b", 2), ("INCR", "count")])
+                assert [str(reply).startswith("TRYAGAIN") for reply in replies] == [is_reboot] * 2, replies
+            system.kill_node(1)
+
+        system.start()
+        connections = [sites.log_in(node, "carts") for node in system.nodes]
+        sites.synchronize(*connections)
+        for site in connections:
+            proc.wait_for("the hidden keys", lambda site=site: site.call("EXISTS", "cart", "count") == 2)
+            assert site.call("HKEYS", "cart") == ([b"a"] if is_reboot else [b"a", b"b"])
+            assert site.call("GET", "count") == (b"5" if is_reboot else b"7")
+            assert [site.call("TTL", key) for key in ("cart", "count")] == pytest.approx([HOUR] * 2, abs=SLACK)
+            assert is_reboot or site.call("TTL", "code") == pytest.approx(HOUR, abs=SLACK)
+        assert connections[1].call("HSET", "cart", "c", 3) == 1
 
 
 @pytest.mark.parametrize("nodes", [1, 3])

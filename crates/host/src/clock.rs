@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use stdx::{Mono, WallMs, WallOffset};
 
-/// In `CLUSTER_TIME`, until clocks have been compared.
+/// In `CLUSTER_TIME`, while it is the machine's.
 const UNKNOWN: i64 = i64::MIN;
 /// Readings of two clocks count as simultaneous within this time.
 const SIMULTANEOUS: Duration = Duration::from_micros(100);
@@ -14,6 +14,7 @@ const SIMULTANEOUS: Duration = Duration::from_micros(100);
 const READINGS_MAX: usize = 8;
 
 static CLUSTER_TIME: AtomicI64 = AtomicI64::new(UNKNOWN);
+static IS_COMPARED: AtomicBool = AtomicBool::new(false);
 static HEARS_MAJORITY: AtomicBool = AtomicBool::new(false);
 
 /// The clock of leases and timeouts. It runs while the process is stopped and while the machine sleeps, but may stand still while a
@@ -36,9 +37,9 @@ pub fn wall_at(now: Mono) -> WallMs {
     cluster_offset().wall(now)
 }
 
-/// Whether `wall` rests on more than this machine's clock, or the cluster has no other.
+/// Whether this process has compared `wall` with another clock, or the cluster has no other.
 pub(crate) fn is_compared() -> bool {
-    CLUSTER_TIME.load(Acquire) != UNKNOWN
+    IS_COMPARED.load(Acquire)
 }
 
 /// The offset of `wall` to `now`.
@@ -78,8 +79,10 @@ pub(crate) fn machine_offset() -> WallOffset {
 /// Sets the cluster time.
 pub fn publish(status: ClockStatus) {
     // A node that restarts within its process keeps the time that it had.
-    if status.state != ClockState::Unchecked {
+    let is_compared = status.state != ClockState::Unchecked;
+    if is_compared || status.is_confirmed() {
         CLUSTER_TIME.store(status.cluster.0, Release);
     }
+    IS_COMPARED.fetch_or(is_compared, Release);
     HEARS_MAJORITY.store(status.hears_majority, Release);
 }

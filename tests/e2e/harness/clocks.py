@@ -19,6 +19,15 @@ def library() -> str:
     return subprocess.check_output(["faketime", "-m", "-f", "+0", "printenv", "LD_PRELOAD"], text=True).strip()
 
 
+def crc32c(data: bytes) -> int:
+    crc = 0xFFFFFFFF
+    for byte in data:
+        crc ^= byte
+        for _ in range(8):
+            crc = crc >> 1 ^ (0x82F63B78 if crc & 1 else 0)
+    return crc ^ 0xFFFFFFFF
+
+
 class SteppedNodes(Nodes):
     """Every clock is right until it is stepped."""
 
@@ -38,6 +47,17 @@ class SteppedNodes(Nodes):
             new = self.clock_file(index).with_suffix(".new")
             new.write_text(f"{seconds:+d}\n")
             new.replace(self.clock_file(index))
+
+    def saved_time(self, index: int) -> Path:
+        return self.data_of(index) / "clock.bin"
+
+    def reboot(self, index: int) -> None:
+        """Makes a stopped node's saved time that of an earlier boot."""
+        boot = Path("/proc/sys/kernel/random/boot_id").read_bytes().strip()
+        content = self.saved_time(index).read_bytes()[:-4]
+        assert boot in content
+        content = content.replace(boot, b"0" * len(boot))
+        self.saved_time(index).write_bytes(content + crc32c(content).to_bytes(4, "little"))
 
     def findings(self, index: int) -> dict[str, str]:
         """The messages of `polder doctor` about one node, by check."""

@@ -3,6 +3,7 @@
 //! | function | Linux | macOS |
 //! |---|---|---|
 //! | [`since_boot`] | `CLOCK_BOOTTIME` | `CLOCK_MONOTONIC`, which counts sleep there |
+//! | [`boot_id`] | `/proc` | `sysctl` |
 //! | [`die_with_parent`] | `PR_SET_PDEATHSIG` | a thread polls the parent's process ID |
 //! | [`set_tcp_user_timeout`] | `TCP_USER_TIMEOUT` | keepalive probes, which cover idle connections only |
 //! | [`close_when_stalled`], [`limit_unsent`] | `TCP_USER_TIMEOUT`, `TCP_NOTSENT_LOWAT` | nothing |
@@ -35,9 +36,9 @@ use linux as os;
 use portable as os;
 
 pub use os::{
-    close_when_stalled, cpu_limit, die_with_parent, enter_network_namespace, limit_unsent, lower_thread_priority,
-    memory_limit, memory_total, os_release, port_owner, preallocate, process_resources, process_usage, read_resident,
-    resident_bytes, set_tcp_user_timeout,
+    boot_id, close_when_stalled, cpu_limit, die_with_parent, enter_network_namespace, limit_unsent,
+    lower_thread_priority, memory_limit, memory_total, os_release, port_owner, preallocate, process_resources,
+    process_usage, read_resident, resident_bytes, set_tcp_user_timeout,
 };
 pub use threads::{AbortOnPanic, spawn_essential};
 

@@ -137,6 +137,14 @@ pub fn cpu_limit() -> f64 {
     crate::cgroup::cpu_limit("/".as_ref()).map_or(cores, |quota| quota.min(cores))
 }
 
+/// Text that is equal in two processes only if their [`since_boot`](crate::since_boot) is the same clock.
+#[must_use]
+pub fn boot_id() -> Option<String> {
+    // A time namespace shifts the clock.
+    let offsets = fs::read_to_string("/proc/self/timens_offsets").unwrap_or_default();
+    Some(fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()? + &offsets)
+}
+
 /// Name and release of the operating system, as `uname -sr` prints them.
 #[must_use]
 pub fn os_release() -> Option<String> {

@@ -112,6 +112,12 @@ pub fn cpu_limit() -> f64 {
     std::thread::available_parallelism().map_or(1.0, |cores| cores.get() as f64)
 }
 
+/// Text that is equal in two processes only if their [`since_boot`](crate::since_boot) is the same clock.
+#[must_use]
+pub fn boot_id() -> Option<String> {
+    output("/usr/sbin/sysctl", &["-n", "kern.bootsessionuuid"])
+}
+
 /// Name and release of the operating system, as `uname -sr` prints them.
 #[must_use]
 pub fn os_release() -> Option<String> {

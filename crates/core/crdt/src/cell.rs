@@ -163,6 +163,12 @@ impl Cell {
         latest.filter(|_| self.values.winner().is_none()).unwrap_or(winner).at
     }
 
+    /// When the deadline was last set or renewed, or a later time.
+    #[must_use]
+    pub fn deadline_time(&self) -> u64 {
+        self.deadlines.live().map(|(_, deadline)| deadline.renewed).chain(self.deadlines.time()).max().unwrap_or(0)
+    }
+
     /// The winning value, for a store that keeps its bytes elsewhere. `None` if those bytes decide that it wins.
     pub fn winner_mut(&mut self) -> Option<&mut Bytes> {
         self.values.winner_mut()

@@ -14,6 +14,7 @@
 //!     inherited.toml  the shared settings that the node inherited when it joined
 //!     clone.toml      the configuration of a clone
 //!     clients.bin     with TLS: when users' certificates expire; it may be lost
+//!     clock.bin       what the node last knew of the time; it may be deleted
 //!     history.bin     a day of the node's metrics; it may be deleted
 //!     events.bin, alerts.bin, differences.bin  recent events, the alert ledger, failed consistency checks; they may be lost
 //!     log-0/ …        a worker's log
@@ -24,6 +25,7 @@
 //!     set-aside-1/ …  earlier contents of the directory; set-aside.new/ while they are moved
 //! ```
 
+mod clock;
 mod clone;
 mod disk;
 mod encryption;
@@ -41,6 +43,7 @@ mod tests;
 mod users;
 
 pub use self::encryption::{KEY_RING, allows_encryption, damaged_engines};
+pub(crate) use clock::{load_time, save_time};
 pub use clone::{CopiedDir, Owner, check_clone};
 pub use disk::SharedDisk;
 pub use engine::{engine_number, stored_engine_number};

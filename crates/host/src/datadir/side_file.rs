@@ -1,4 +1,4 @@
-//! Small files whose loss does no harm: the history of metrics, the recent events, the alert ledger and failed consistency checks.
+//! Small files whose loss does no harm: the history of metrics, the recent events, the alert ledger, failed consistency checks and the time.
 //!
 //! ```text
 //!   magic and version (8) │ data key, 0 for none (4) │ salt (16) │ content │ tag, if encrypted (16) │ CRC-32C of all before (4)
@@ -39,8 +39,16 @@ impl SideFile {
     pub const DIFFERENCES: SideFile = SideFile { name: "differences.bin", magic: b"PLDDIFF1", is_synced: true };
     /// Each user's newest client certificate.
     pub const CLIENTS: SideFile = SideFile { name: "clients.bin", magic: b"PLDCLNT1", is_synced: false };
-    pub(super) const ALL: [SideFile; 5] =
-        [SideFile::HISTORY, SideFile::EVENTS, SideFile::ALERTS, SideFile::DIFFERENCES, SideFile::CLIENTS];
+    /// What the node last knew of the time.
+    pub(super) const CLOCK: SideFile = SideFile { name: "clock.bin", magic: b"PLDCLCK1", is_synced: true };
+    pub(super) const ALL: [SideFile; 6] = [
+        SideFile::HISTORY,
+        SideFile::EVENTS,
+        SideFile::ALERTS,
+        SideFile::DIFFERENCES,
+        SideFile::CLIENTS,
+        SideFile::CLOCK,
+    ];
 
     /// Replaces the file, under the active data key if there is one.
     ///

@@ -1,7 +1,7 @@
 //! The other nodes as this one knows them: who they are, which of them are reachable, and which can lead.
 
 use crate::mailbox::Wakes;
-use crate::{Node, clock};
+use crate::{Node, clock, datadir};
 use cluster::{AdminCommand, Eligibility, PeerMessage};
 use config::Config;
 use gateway::Gateway;
@@ -36,6 +36,9 @@ impl Membership {
     pub(super) fn new(config: &Config, shared: &Arc<Shared>, gateway: &Arc<Gateway>) -> Membership {
         // A peer is suspected after an election timeout without a heartbeat.
         let mut liveness = Liveness::new(shared.clone(), gateway.users.clone(), [], config.raft.election_timeout);
+        if let Some(known) = datadir::load_time(&config.data_dir, clock::now()).filter(|_| !config.is_gateway()) {
+            liveness.recall_time(known);
+        }
         clock::publish(liveness.compare_clocks(clock::now(), clock::machine_offset()));
         Membership {
             shared: shared.clone(),

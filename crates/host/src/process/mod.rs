@@ -181,6 +181,7 @@ impl Node {
         self.lifecycle.spawn_essential("audit-writer", audit::write_audit_log(self.clone()));
         tasks::spawn_job("audit-policy", self, audit::require_audit_log);
         tasks::spawn_job("audit-checkpoints", self, audit::log_checkpoints);
+        tasks::spawn_job("saved-time", self, time::keep_time_saved);
         tasks::spawn_job("memory", self, memory::manage_memory);
         tasks::spawn_job("slow-clients", self, memory::close_slow_clients);
         tasks::spawn_job("quotas", self, tenants::govern_tenants);

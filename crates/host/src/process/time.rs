@@ -1,13 +1,19 @@
-//! Feeds the machine's clock into the cluster time, and reports when the two differ.
+//! Feeds the machine's clock into the cluster time, reports when the two differ, and saves the time for the next start.
 
 use super::membership::Membership;
-use crate::clock;
 use crate::logging::journal;
-use node::{ClockState, ClockStatus};
+use crate::{Node, clock, datadir, tasks};
+use node::{ClockState, ClockStatus, KnownTime};
+use std::sync::Arc;
+use std::time::Duration;
 use stdx::Mono;
 
 /// Synchronised clocks differ by milliseconds. One that is off by this much is wrong.
 const SKEW_SECONDS_MAX: f64 = 2.0;
+/// After a reboot, the saved time is older than the shutdown by at most this.
+const SAVE_INTERVAL: Duration = Duration::from_secs(60);
+/// A change of the time by more than this is saved within that time.
+const SAVED_STEP_MIN: Duration = Duration::from_millis(250);
 
 impl Membership {
     /// Updates the cluster time.
@@ -20,8 +26,9 @@ impl Membership {
         clock::publish(after);
         let is_step = after.step.is_some() && after.step != before.step;
         if is_step || (before.state < ClockState::Holdover && after.state >= ClockState::Holdover) {
-            let former = if is_step { before.cluster } else { machine };
-            journal::redate(former.wall(now), after.cluster.wall(now));
+            let former =
+                if is_step { before.cluster.wall(now) } else { before.cluster.wall(now).max(machine.wall(now)) };
+            journal::redate(former, after.cluster.wall(now));
         }
         match (skew(&before), skew(&after)) {
             (None, Some(skew)) => tracing::warn!(event = "clock-skew", "{skew}; the node serves by the cluster time"),
@@ -44,6 +51,29 @@ impl Membership {
     /// Describes the machine's clock, if it is wrong.
     pub fn clock_skew(&self) -> Option<String> {
         skew(&self.clock())
+    }
+}
+
+/// Saves what the node knows of the time whenever that changes, and at intervals.
+pub(super) async fn keep_time_saved(node: Arc<Node>) {
+    let mut saved: Option<(Mono, KnownTime)> = None;
+    while !node.config.is_gateway() {
+        let (now, known) = (clock::now(), node.membership.clock().known);
+        let is_saved = |known: &KnownTime| {
+            saved.is_some_and(|(at, saved)| {
+                let step = Duration::from_micros(saved.earliest.0.abs_diff(known.earliest.0));
+                now.since(at) < SAVE_INTERVAL && saved.is_exact == known.is_exact && step <= SAVED_STEP_MIN
+            })
+        };
+        if let Some(known) = known.filter(|known| !is_saved(known)) {
+            saved = Some((now, known));
+            let directory = node.config.data_dir.clone();
+            // The previous file stays. The logs report a failing disk.
+            if let Err(error) = tasks::blocking(move || datadir::save_time(&directory, known, now)).await {
+                tracing::debug!(%error, "cannot save the time");
+            }
+        }
+        tokio::time::sleep(SAVED_STEP_MIN).await;
     }
 }
 

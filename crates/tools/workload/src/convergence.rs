@@ -1,7 +1,7 @@
 //! Writes to the same keys at all sites of an available namespace. The shell waits until the sites are equal, and has
 //! [`Convergence::judge`] compare their data with the history:
 //!
-//! - Every acknowledged increment counts once.
+//! - Every acknowledged increment counts once. Counters have a TTL that only a wrong clock can reach.
 //! - A member that was added and not removed is present, and one that was removed stays absent. No member is added twice.
 //!
 //! A write at a site that may be removed by force counts as one of unknown outcome.
@@ -22,6 +22,8 @@ const KEYS: u64 = 3;
 const BULK_MEMBERS: u64 = 270;
 /// A removal aims at one of so many latest members.
 const RECENT: u64 = 20;
+/// Longer than a history, and shorter than a leap of a clock.
+const COUNTER_TTL_S: u64 = 1_800;
 const THINK_MS_MAX: u64 = 100;
 
 /// The value or the members of each present key.
@@ -72,7 +74,8 @@ impl Convergence {
             5..30 => format!("SET {}{key} value PX {}", Self::EXPIRING, rng.range(1, 2_000)),
             30..70 => format!("SET string{key} {}", rng.next_u64()),
             70..100 => format!("DEL string{key}"),
-            100..200 => format!("INCR counter{key}"),
+            100..110 => format!("EXPIRE counter{key} {COUNTER_TTL_S}"),
+            110..200 => format!("INCR counter{key}"),
             200..280 => {
                 self.members += 1;
                 format!("SADD set{} {}", self.members % KEYS, self.members)

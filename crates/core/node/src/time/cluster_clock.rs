@@ -28,7 +28,7 @@ const STEP_REPORTED_FOR: Duration = Duration::from_secs(3_600);
 /// How far a node can rely on its cluster time.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum ClockState {
-    /// It has received no other clock since its start, and follows its own.
+    /// It has received no other clock since its start. It follows its own, or the cluster time of an earlier process.
     Unchecked,
     /// It has received too few clocks, or they disagree. It follows the earliest, so that nothing expires early.
     Estimated,
@@ -36,6 +36,15 @@ pub enum ClockState {
     Holdover,
     /// A majority of wall clocks confirms it.
     Synchronised,
+}
+
+/// What a node knows of the true time without trusting its machine's clock. It is saved for the next start.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct KnownTime {
+    /// The true time is not before this.
+    pub earliest: WallOffset,
+    /// Whether `earliest` is the cluster time. It is not once the machine has been off for an unknown time.
+    pub is_exact: bool,
 }
 
 /// The clocks of this node.
@@ -47,6 +56,8 @@ pub struct ClockStatus {
     pub cluster: WallOffset,
     /// The machine's wall clock.
     pub machine: WallOffset,
+    /// `None` until a node without a saved time has synchronised.
+    pub known: Option<KnownTime>,
     /// Whether the clocks of a majority are known. Without them, the cluster time cannot follow a correction.
     pub hears_majority: bool,
     /// The latest step of the cluster time within the last hour: when it happened, and its size in microseconds.
@@ -56,6 +67,12 @@ pub struct ClockStatus {
 }
 
 impl ClockStatus {
+    /// Whether a majority of clocks has confirmed `cluster`, to this process or to an earlier one since the machine's start.
+    #[must_use]
+    pub fn is_confirmed(&self) -> bool {
+        self.known.is_some_and(|known| known.is_exact)
+    }
+
     /// The size of `step`: negative if the time went back, and 0 if there was none.
     #[must_use]
     pub fn step_seconds(&self) -> f64 {
@@ -139,11 +156,23 @@ impl ClusterClock {
             state: ClockState::Unchecked,
             cluster,
             machine,
+            known: None,
             hears_majority: false,
             step: None,
             retention: WallMs(0),
         };
         ClusterClock { node, timeout, status, started: None, samples: BTreeMap::new(), retention: None }
+    }
+
+    /// Continues from what an earlier process knew.
+    pub fn recall(&mut self, known: KnownTime) {
+        assert!(self.started.is_none(), "the saved time is recalled before the first comparison");
+        (self.status.known, self.status.cluster) = (Some(known), known.earliest);
+    }
+
+    /// When the clocks were first compared.
+    pub fn started(&self) -> Option<Mono> {
+        self.started
     }
 
     pub fn status(&self) -> ClockStatus {
@@ -172,7 +201,7 @@ impl ClusterClock {
     pub fn update(&mut self, now: Mono, machine: WallOffset, members: &[NodeId], logged: impl FnOnce() -> WallOffset) {
         self.started.get_or_insert(now);
         self.status.machine = machine;
-        if self.status.state == ClockState::Unchecked {
+        if self.status.state == ClockState::Unchecked && !self.status.is_confirmed() {
             self.status.cluster = machine;
         }
         let lifetime = self.timeout * SAMPLE_TIMEOUTS;
@@ -195,6 +224,9 @@ impl ClusterClock {
             false if self.samples.is_empty() => self.status.state,
             false => ClockState::Estimated,
         };
+        if self.status.state >= ClockState::Holdover || self.status.is_confirmed() {
+            self.status.known = Some(KnownTime { earliest: self.status.cluster, is_exact: true });
+        }
         if !is_starting {
             assert!(self.status.state >= ClockState::Holdover, "a clock that has synchronised never starts over");
             self.track_steps(now, before);
@@ -218,10 +250,12 @@ impl ClusterClock {
             self.status.cluster = theirs.nearest(self.status.cluster);
             return self.is_precise(theirs);
         }
-        let earliest = clocks.iter().map(|clock| clock.high).fold(self.status.cluster.0, i64::min);
-        // A clock that is behind both the log and another clock is outvoted.
-        let confirmed = clocks.iter().map(|clock| clock.low.min(logged.0));
-        self.status.cluster = WallOffset(confirmed.fold(earliest, i64::max));
+        if !self.status.is_confirmed() {
+            let earliest = clocks.iter().map(|clock| clock.high).fold(self.status.cluster.0, i64::min);
+            // A clock that is behind both the log and another clock is outvoted.
+            let confirmed = clocks.iter().map(|clock| clock.low.min(logged.0));
+            self.status.cluster = WallOffset(confirmed.fold(earliest, i64::max));
+        }
         !clocks.is_empty() && clocks.len() == members && clocks.iter().all(|clock| self.is_precise(*clock))
     }
 

@@ -17,6 +17,6 @@ mod shard_time;
 #[cfg(test)]
 mod tests;
 
-pub use cluster_clock::{ClockState, ClockStatus};
+pub use cluster_clock::{ClockState, ClockStatus, KnownTime};
 pub(crate) use cluster_clock::{ClusterClock, Sample};
 pub use shard_time::{REWIND_ABOVE_MS, ShardTime};

@@ -1,9 +1,10 @@
 //! A shard's time on one replica: the cluster time, but never behind the stamps of its log.
 
 use parking_lot::Mutex;
+use state::sites::UnconfirmedTime;
 use std::sync::atomic::Ordering::{Acquire, Release};
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use stdx::{Mono, WallMs};
+use stdx::{Mono, WallMs, WallOffset};
 
 /// A shard whose time is further ahead of the cluster time is rewound. A smaller lead is slewed away.
 pub const REWIND_ABOVE_MS: u64 = 5_000;
@@ -29,6 +30,8 @@ pub struct ShardTime {
     is_disputed: AtomicBool,
     /// See `ClockStatus::retention`.
     retention_ms: AtomicU64,
+    /// See `KnownTime::earliest`. With it, the start of the process.
+    earliest: Mutex<Option<(WallOffset, Mono)>>,
 }
 
 impl ShardTime {
@@ -62,6 +65,18 @@ impl ShardTime {
         self.read_ms(wall, stamp_ms).saturating_sub(wall.0) > REWIND_ABOVE_MS
             && wall >= PLAUSIBLE_FROM
             && !self.is_disputed.load(Acquire)
+    }
+
+    /// `None` unless the shard's time may be far ahead of the true time.
+    pub(crate) fn unconfirmed(&self, now: Mono, wall: WallMs, stamp_ms: u64) -> Option<UnconfirmedTime> {
+        let ((earliest, started), now_ms) = ((*self.earliest.lock())?, self.read_ms(wall, stamp_ms));
+        let lead_ms = now_ms.saturating_sub(earliest.wall(now).0);
+        let since_ms = now_ms.saturating_sub(now.since(started).as_millis() as u64);
+        (lead_ms > REWIND_ABOVE_MS).then_some(UnconfirmedTime { lead_ms, since_ms })
+    }
+
+    pub(crate) fn set_earliest(&self, earliest: Option<(WallOffset, Mono)>) {
+        *self.earliest.lock() = earliest;
     }
 
     /// Falls back to the stamps of the log.

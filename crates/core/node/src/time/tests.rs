@@ -50,6 +50,27 @@ fn a_minority_moves_nothing_and_a_majority_moves_all() {
 }
 
 #[test]
+fn a_node_that_restarts_alone_keeps_the_time_unless_its_machine_was_off() {
+    let earliest = WallOffset(TRUE_US);
+    for step in [HOUR_S, -HOUR_S] {
+        let mut members = Members::new(3);
+        members.clocks[0].recall(KnownTime { earliest, is_exact: true });
+        assert_eq!(members.run(&[step]), [(Unchecked, 0)]);
+        assert_eq!(members.run(&[step; 3]), [(Synchronised, step); 3], "a majority still moves it");
+    }
+    let mut single = Members::new(1);
+    single.clocks[0].recall(KnownTime { earliest, is_exact: true });
+    assert_eq!(single.run(&[HOUR_S]), [(Synchronised, HOUR_S)]);
+
+    let (mut members, rebooted) = (Members::new(3), KnownTime { earliest, is_exact: false });
+    members.clocks[0].recall(rebooted);
+    assert_eq!(members.run(&[HOUR_S]), [(Unchecked, HOUR_S)]);
+    assert_eq!(members.clocks[0].status().known, Some(rebooted));
+    members.run(&[HOUR_S, 0, 0]);
+    assert!(members.clocks[0].status().is_confirmed());
+}
+
+#[test]
 fn a_step_is_reported_for_an_hour() {
     let mut members = Members::new(3);
     let mut step_after = |wait_s, ahead: [i64; 3]| {

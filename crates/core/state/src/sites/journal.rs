@@ -43,9 +43,9 @@ pub(crate) enum Journal {
 /// What a command has done to one key. Its final record tells the rest.
 #[derive(Debug)]
 pub(crate) struct Edit {
-    name: Name,
-    /// The key was deleted, before all else here.
-    is_deleted: bool,
+    pub(super) name: Name,
+    /// The key was deleted or absent, before all else here.
+    pub(super) is_deleted: bool,
     /// Its record, if it was only found expired.
     expired: Option<Record>,
     /// Its whole value was replaced.
@@ -55,6 +55,13 @@ pub(crate) struct Edit {
     members: Vec<(Bytes, Option<Bytes>)>,
     /// The string, or the only member, has got its value by this increment.
     increment: Option<Amount>,
+}
+
+impl Edit {
+    /// Whether the command gave the key both its whole value and its deadline.
+    pub(super) fn replaces_key(&self) -> bool {
+        self.is_rewritten && !self.keeps_deadline
+    }
 }
 
 impl Journal {
@@ -138,6 +145,7 @@ impl Journal {
 
 /// Evaluates a command that may write.
 pub(crate) fn run_command(ctx: &mut Ctx<'_>, row: &Row, cmd: &Command) -> Outcome {
+    let unconfirmed = ctx.staging()?.overlay.unconfirmed_time;
     let (progress, setting) = (&ctx.staging()?.site().progress, settings::changed_by(cmd.spec));
     // A script's commands come here one by one.
     if row.led && setting.is_none() {
@@ -148,7 +156,8 @@ pub(crate) fn run_command(ctx: &mut Ctx<'_>, row: &Row, cmd: &Command) -> Outcom
     }
     cmd.check_merges(progress.membership.allows_conditions).map_err(Stop::Reply)?;
     let names_its_cells = matches!(cmd.spec.group, Group::String | Group::Hash) || cmd.spec.has(Trait::NamesItsCells);
-    let is_guarded = !names_its_cells || cmd.size_bytes() > SMALL_COMMAND_BYTES || progress.branches.doubts_deadlines;
+    let doubts_expiry = progress.branches.doubts_deadlines || unconfirmed.is_some();
+    let is_guarded = !names_its_cells || cmd.size_bytes() > SMALL_COMMAND_BYTES || doubts_expiry;
     let setting = setting.map(|which| settings::read(ctx, which).map(|before| (which, before))).transpose()?;
     if is_guarded {
         ctx.staging()?.save();
@@ -158,7 +167,10 @@ pub(crate) fn run_command(ctx: &mut Ctx<'_>, row: &Row, cmd: &Command) -> Outcom
     let recorded = match (&outcome, setting) {
         (Err(Stop::Engine(_)), _) => Ok(()),
         (Ok(_), Some((which, before))) => settings::note_change(ctx, which, before),
-        _ => edits.into_iter().try_for_each(|edit| record_edit(ctx, edit, is_guarded)),
+        _ => edits.into_iter().try_for_each(|edit| {
+            unconfirmed.map_or(Ok(()), |time| time.check(ctx, cmd, &edit))?;
+            record_edit(ctx, edit, is_guarded)
+        }),
     };
     if is_guarded {
         if recorded.is_ok() { ctx.staging()?.keep() } else { ctx.staging()?.undo() }
@@ -174,7 +186,7 @@ pub(crate) fn record(ctx: &mut Ctx<'_>) -> Outcome<()> {
 
 /// Only a guarded edit can be undone, and so be refused.
 fn record_edit(ctx: &mut Ctx<'_>, edit: Edit, is_guarded: bool) -> Outcome<()> {
-    let mut cells = KeyCells::of_key(ctx, &edit.name)?;
+    let (mut cells, sets_deadline) = (KeyCells::of_key(ctx, &edit.name)?, edit.replaces_key());
     let record = ctx.get(edit.name.record())?.as_ref().map(Record::decode).transpose()?;
     let (now, site) = (ctx.env.now_ms, ctx.staging()?.site());
     if let Some(expired) = edit.expired.filter(|_| record.is_none() && site.progress.keeps_expired_keys()) {
@@ -196,7 +208,6 @@ fn record_edit(ctx: &mut Ctx<'_>, edit: Edit, is_guarded: bool) -> Outcome<()> {
     let (is_new, deadline) = (cells.visible().is_none(), record.head.expire_ms);
     let collection = COLLECTIONS.iter().position(|kind| *kind == record.head.kind);
     cells.clear_members(dot, collection.filter(|_| !edit.is_rewritten));
-    let sets_deadline = edit.is_rewritten && !edit.keeps_deadline;
     match (collection, increment) {
         (None, Some(amount)) => cells.head.add(dot, amount, is_ancestor),
         (None, None) if edit.is_rewritten => {

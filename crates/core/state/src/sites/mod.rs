@@ -34,6 +34,7 @@ mod settings;
 mod status;
 mod sweep;
 mod tombstones;
+mod unconfirmed;
 mod uses;
 mod visible;
 
@@ -44,6 +45,7 @@ pub use records::KINDS;
 pub use relays::Ack;
 pub use status::{PeerStatus, Status};
 pub use tombstones::count_tombstones;
+pub use unconfirmed::UnconfirmedTime;
 pub use uses::KeyUse;
 
 pub(crate) use absorption::{absorb, expect_cells, has_only_own_cells, is_cell, visit_payload};

@@ -7,7 +7,7 @@ use privacy::{Action, Request, Retention, Target};
 use prost::Message;
 use state::Layout;
 use state::records::Kind;
-use state::sites::{Answer, Membership, Status, answer};
+use state::sites::{Answer, Membership, Status, UnconfirmedTime, answer};
 use state::subjects::{Published, verify_index};
 
 const EU: usize = 0;
@@ -154,6 +154,45 @@ fn sites_that_exceed_their_limit_together_evict_the_excess_once() {
     sites.run(US, "CONFIG SET maxmemory 100000");
     evict_everywhere(&mut sites);
     assert!((90..100).contains(&count(&mut sites, AP)));
+}
+
+#[test]
+fn a_site_with_an_unconfirmed_clock_replaces_no_live_key() {
+    const HOUR_MS: u64 = 3_600_000;
+    let keys = [
+        ("HSET k a 1 b 2", "HSET k c 3"),
+        ("SET k 5", "INCR k"),
+        ("SADD k a", "SADD k b"),
+        ("SET k v", "SET k w KEEPTTL"),
+    ];
+    for ((creation, write), is_swept) in keys.into_iter().flat_map(|key| [(key, false), (key, true)]) {
+        let mut sites = Sites::new();
+        for line in [creation, "EXPIRE k 1800", "SET replaced v EX 1800", "SET deleted 1 EX 1800", "SET brief 1 EX 10"]
+        {
+            sites.run(EU, line);
+        }
+        sites.converge();
+        sites.wait(20_000);
+        sites.0[US].env.now_ms += 2 * HOUR_MS;
+        let time = UnconfirmedTime { lead_ms: 2 * HOUR_MS, since_ms: sites.0[US].env.now_ms };
+        sites.0[US].lead(|_, on, _| on.overlay.unconfirmed_time = Some(time));
+        sites.run(US, "SET window 7 EX 1");
+        sites.wait(3_000);
+        sites.exchange(if is_swept { &[US] } else { &[] });
+
+        let refusal = sites.run(US, write);
+        assert!(matches!(&refusal, Reply::Error(text) if text.starts_with("TRYAGAIN")), "{write}: {refusal:?}");
+        assert_eq!(sites.run(US, "SET replaced new"), Reply::OK);
+        sites.run(US, "DEL deleted");
+        for key in ["deleted", "brief", "window", "new"] {
+            assert_eq!(sites.run(US, &format!("INCR {key}")), Reply::Integer(1), "{key}");
+        }
+
+        let before = [sites.run(EU, "DUMP k"), sites.run(EU, "PEXPIRETIME k")];
+        sites.0[US].env.now_ms -= 2 * HOUR_MS;
+        sites.converge();
+        assert_eq!([sites.run(US, "DUMP k"), sites.run(US, "PEXPIRETIME k")], before, "{write}");
+    }
 }
 
 #[test]

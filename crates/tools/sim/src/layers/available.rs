@@ -17,6 +17,8 @@ pub(super) const FAULTY_MAX: Duration = Duration::from_secs(16);
 const STREAM: u64 = 0x0073_6974_6573;
 const CREATION: Duration = Duration::from_millis(1_200);
 const CLIENTS: u64 = 8;
+/// A site that restarts with a wrong clock is cut off for this long, of which it is down for the second time.
+const CUT_OFF: (Duration, Duration) = (Duration::from_secs(5), Duration::from_millis(200));
 
 /// The namespace of a plan.
 pub(crate) struct Setup {
@@ -98,4 +100,19 @@ pub(super) fn adapt(plan: &mut Plan, rng: &mut Rng) {
         plan.draw_series(&[Kind::Split], rng);
         plan.draw_series(&[Kind::Merge], rng);
     }
+    if setup.replicas == 1 {
+        restart_cut_off(plan);
+    }
+}
+
+/// Cuts a node off when its clock leaps, and restarts it.
+fn restart_cut_off(plan: &mut Plan) {
+    let mut added = Vec::new();
+    for leap in plan.faults.iter_mut().filter(|fault| fault.kind == Kind::ClockLeap).skip(1).step_by(2) {
+        let peer = NodeId(1 + leap.node.0 % plan.shape.nodes);
+        leap.lasts = CUT_OFF.0;
+        added.push(Fault { kind: Kind::Partition, peer, dice: 0, ..*leap });
+        added.push(Fault { kind: Kind::Kill, lasts: CUT_OFF.1, ..*leap });
+    }
+    plan.faults.append(&mut added);
 }

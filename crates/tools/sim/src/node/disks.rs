@@ -3,10 +3,11 @@
 use super::Identity;
 use crate::engine::{DiskFault, EngineDisk, TableDisk, TableShape};
 use encryption::MemKeys;
+use node::KnownTime;
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::Arc;
-use stdx::{Rng, ShardId};
+use stdx::{Mono, Rng, ShardId};
 use storage::{Disk, Engine, EngineError, Fault, MemDisk, SECTOR_BYTES, Store, StoreOptions};
 
 /// A disk without an injected capacity reports more free bytes than this.
@@ -24,6 +25,8 @@ pub struct Disks {
     pub keys: Arc<MemKeys>,
     /// The identity of the data directory; `None` while the disks are empty.
     pub identity: Option<Identity>,
+    /// What the last process knew of the time at its end.
+    pub saved_time: Option<(Mono, KnownTime)>,
     /// The engine's active faults, by their number in the plan.
     wrong: BTreeMap<usize, EngineFault>,
 }
@@ -42,6 +45,7 @@ impl Disks {
             engine: EngineDisk::new(tables),
             keys: Arc::new(MemKeys::new(0)),
             identity: None,
+            saved_time: None,
             wrong: BTreeMap::new(),
         }
     }

@@ -304,6 +304,11 @@ impl SimNode {
         }
     }
 
+    /// Continues from the time that an earlier process knew.
+    pub fn recall_time(&mut self, known: node::KnownTime) {
+        self.liveness.recall_time(known);
+    }
+
     /// Updates the cluster time.
     pub fn compare_clocks(&mut self, now: Mono, machine: stdx::WallOffset) {
         self.liveness.compare_clocks(now, machine);

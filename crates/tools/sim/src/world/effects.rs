@@ -385,6 +385,9 @@ impl World {
         let origin = if slot.has_run { Origin::Existing } else { Origin::Bootstrap };
         match Start::run(id, &self.plan.shape, &mut slot.disks, origin, now, &mut self.disks) {
             Ok(Start { mut process, recovered }) => {
+                if let Some(known) = clocks::recall(slot, self.plan.seed, now) {
+                    process.recall_time(known);
+                }
                 process.compare_clocks(now, slot.machine_clock(self.now));
                 (slot.process, slot.has_run) = (Some(process), true);
                 let checked = self.invariants.started(id, &recovered);
@@ -434,6 +437,7 @@ impl World {
         let Some(slot) = self.nodes.get_mut(&id) else { return };
         let Some(mut process) = slot.process.take() else { return };
         process.append_unsynced(&mut self.disks);
+        slot.disks.saved_time = process.clock().known.map(|known| (slot.mono(self.now), known));
         drop(process);
         slot.unpause(self.now);
         slot.doom = None;

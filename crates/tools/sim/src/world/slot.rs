@@ -91,6 +91,8 @@ pub struct Slot {
     pub wall_offset_ms: i64,
     /// Added to that during a leap.
     pub leap_ms: i64,
+    /// A process has started without the cluster time of its predecessor.
+    pub has_lost_time: bool,
 }
 
 impl Slot {
@@ -125,6 +127,7 @@ impl Slot {
             drift_ppm,
             wall_offset_ms,
             leap_ms: 0,
+            has_lost_time: false,
         }
     }
 

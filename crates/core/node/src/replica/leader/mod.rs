@@ -176,7 +176,19 @@ impl<R: Clone> Leader<R> {
             self.feed.applied(sequence, cx);
             self.resharding.applied(sequence, cx);
         }
-        !std::mem::replace(&mut self.has_begun, true)
+        let is_first = !std::mem::replace(&mut self.has_begun, true);
+        if is_first {
+            self.review_time(cx);
+        }
+        is_first
+    }
+
+    /// Tells a site's evaluator how far its time is confirmed.
+    fn review_time(&mut self, cx: &Context<'_, R>) {
+        if feed::is_site(cx.handle()) {
+            let unconfirmed = cx.handle().time.unconfirmed(cx.now, cx.wall, cx.state.applied.stamp_ms);
+            self.proposer.overlay.unconfirmed_time = unconfirmed;
+        }
     }
 
     /// Proposals of `epoch` were refused. `again` has those of their tasks that get another attempt.
@@ -268,6 +280,7 @@ impl<R: Clone> Leader<R> {
         if !self.has_begun {
             return Ok(has_work);
         }
+        self.review_time(cx);
         has_work |= self.resharding.has_work(cx) || feed::is_site(cx.handle());
         has_work |= self.transactions.is_active() || self.transactions.must_load(cx.handle());
         if self.transactions.is_active() {

@@ -1,0 +1,62 @@
+//! What a node has known of the time, for its next start.
+
+use super::SideFile;
+use encryption::NoKeys;
+use node::KnownTime;
+use serde::{Deserialize, Serialize};
+use std::io;
+use std::path::Path;
+use stdx::{Mono, WallOffset};
+
+#[derive(Serialize, Deserialize)]
+struct Saved {
+    /// Identifies the monotonic clock.
+    boot: Option<String>,
+    monotonic_ns: u64,
+    earliest_us: u64,
+    is_exact: bool,
+}
+
+impl Saved {
+    fn at_start(self, boot: Option<&str>, now: Mono) -> KnownTime {
+        let saved_at = Mono(self.monotonic_ns);
+        let is_same_boot = boot.is_some() && boot == self.boot.as_deref() && saved_at <= now;
+        let earliest = WallOffset::between(if is_same_boot { saved_at } else { now }, self.earliest_us);
+        KnownTime { earliest, is_exact: is_same_boot && self.is_exact }
+    }
+}
+
+/// The file holds no secret, so it is never encrypted.
+pub(crate) fn save_time(directory: &Path, time: KnownTime, now: Mono) -> io::Result<()> {
+    let (earliest_us, is_exact) = (time.earliest.micros(now), time.is_exact);
+    let saved = Saved { boot: platform::boot_id(), monotonic_ns: now.0, earliest_us, is_exact };
+    SideFile::CLOCK.save(directory, &NoKeys, serde_json::to_vec(&saved)?)
+}
+
+/// `None` if the file is missing or damaged.
+pub(crate) fn load_time(directory: &Path, now: Mono) -> Option<KnownTime> {
+    let saved: Saved = SideFile::CLOCK.load(directory, &NoKeys, |json| serde_json::from_slice(&json).ok()).ok()??;
+    Some(saved.at_start(platform::boot_id().as_deref(), now))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_time_runs_on_only_within_one_boot() {
+        let recalled = |boot, now_s: u64| {
+            let saved = Saved {
+                boot: Some("a".into()),
+                monotonic_ns: 10_000_000_000,
+                earliest_us: 500_000_000,
+                is_exact: true,
+            };
+            let now = Mono(now_s * 1_000_000_000);
+            let time = saved.at_start(boot, now);
+            (time.earliest.wall(now).0 / 1000, time.is_exact)
+        };
+        assert_eq!(recalled(Some("a"), 70), (560, true));
+        assert_eq!([recalled(Some("b"), 70), recalled(None, 70), recalled(Some("a"), 5)], [(500, false); 3]);
+    }
+}
