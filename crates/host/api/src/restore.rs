@@ -68,9 +68,6 @@ pub struct RestoreNamespace {
     /// How many revisions an etcd namespace keeps.
     #[serde(default)]
     pub revisions: Option<u64>,
-    /// Whether its sites refuse a script that creates a key which it has found absent.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub checks_scripts: bool,
     /// The patterns of its privacy rules.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub privacy_rules: Vec<String>,

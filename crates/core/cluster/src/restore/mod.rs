@@ -93,9 +93,6 @@ pub struct NamespacePlan {
     /// Its privacy and retention rules. Needs `Feature::Privacy`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub privacy: Option<Rules>,
-    /// See [`crate::Sites::checks_scripts`].
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub checks_scripts: bool,
 }
 
 /// The policies of a whole cluster.
@@ -290,8 +287,7 @@ impl ClusterMap {
         let before = self.namespaces[&id].clone();
         self.namespaces.entry(id).and_modify(|record| record.apply_placement(&settings));
         wanted.fit_sites(id, self.topology(), self.cluster_version, &mut settings, notes)?;
-        let checks_scripts = wanted.checks_scripts && self.cluster_version.allows(Feature::ScriptConditions);
-        self.namespaces.entry(id).and_modify(|record| record.begin_sites(id, &settings, checks_scripts));
+        self.namespaces.entry(id).and_modify(|record| record.begin_sites(id, &settings, self.cluster_version));
         settings.survival = wanted.fit_survival(id, self.topology(), notes);
         self.namespaces.entry(id).and_modify(|record| record.apply_placement(&settings));
         let replicas = usize::from(self.namespaces[&id].replication_factor).min(self.topology().holders(id).count());
@@ -397,7 +393,7 @@ impl ClusterMap {
         {
             self.namespaces.entry(id).and_modify(|record| record.port = None);
         }
-        self.namespaces.entry(id).and_modify(|record| record.begin_sites(id, settings, false));
+        self.namespaces.entry(id).and_modify(|record| record.begin_sites(id, settings, self.cluster_version));
         settings.sites.iter().flatten().skip(1).for_each(|name| self.try_add_site(id, name));
     }
 

@@ -105,10 +105,10 @@ impl NamespacePlan {
 
 impl NamespaceRecord {
     /// Makes the restored shards of namespace `id` its only site. All others are new, so no old data meets them.
-    /// `checks_scripts` applies if it had no sites.
-    pub(super) fn begin_sites(&mut self, id: NamespaceId, settings: &NamespaceSettings, checks_scripts: bool) {
+    pub(super) fn begin_sites(&mut self, id: NamespaceId, settings: &NamespaceSettings, version: ClusterVersion) {
         let first = settings.sites.iter().flatten().next();
-        let checks_scripts = self.sites.as_ref().map_or(checks_scripts, |sites| sites.checks_scripts);
+        let sets_rule = settings.allows_conditions.is_some() && version.allows(Feature::ScriptConditions);
+        let checks_scripts = self.sites.as_ref().map_or(sets_rule, |sites| sites.checks_scripts);
         self.sites = first.map(|name| Sites { checks_scripts, ..Sites::of(id, name) });
         self.sites.iter_mut().for_each(|sites| sites.configure(settings));
     }

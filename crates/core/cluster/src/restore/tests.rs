@@ -11,7 +11,6 @@ fn namespace(name: &str, layout: Layout, first_slots: &[u16]) -> NamespacePlan {
         retention: Retention::default(),
         initial_shards: 1,
         privacy: None,
-        checks_scripts: false,
     }
 }
 
@@ -177,10 +176,10 @@ fn privacy_rules_come_with_a_namespace_and_go_with_an_abort() {
 
 #[test]
 fn a_new_namespace_gets_the_script_check_of_its_backup_and_an_existing_one_keeps_its_own() {
-    let restore = |map: &ClusterMap, checks_scripts| {
-        let settings = NamespaceSettings { replicas: Some(1), sites: Some(vec!["a".into()]), ..Default::default() };
-        let plan = NamespacePlan { settings, checks_scripts, ..namespace("carts", Layout::Colocated, &[0]) };
-        let (hidden, id) = begun(map, vec![plan]);
+    let restore = |map: &ClusterMap, checks_scripts: bool| {
+        let (sites, allows_conditions) = (Some(vec!["a".into()]), checks_scripts.then_some(false));
+        let settings = NamespaceSettings { replicas: Some(1), sites, allows_conditions, ..Default::default() };
+        let (hidden, id) = begun(map, vec![NamespacePlan { settings, ..namespace("carts", Layout::Colocated, &[0]) }]);
         after(&hidden, publish(&hidden, id))
     };
     let checks = |map: &ClusterMap| map.sites(map.namespace("carts").unwrap().0).unwrap().checks_scripts;

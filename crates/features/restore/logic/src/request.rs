@@ -113,7 +113,8 @@ fn namespace(plan: &Plan, selection: &Selection, target: &ClusterMap) -> Restore
         consistency: record.consistency.map(|level| level.to_string()),
         port: record.port.filter(|_| selection.source == selection.target),
         sites: sites.map(cluster::Sites::names),
-        conditions: sites.map(api::Conditions::of),
+        // Naming the rule turns the check of scripts on.
+        conditions: sites.filter(|sites| sites.allows_conditions || sites.checks_scripts).map(api::Conditions::of),
         // An earlier release refuses the field.
         pubsub: sites.filter(|sites| sites.shares_messages).map(api::PubSubScope::of),
     };
@@ -131,8 +132,6 @@ fn namespace(plan: &Plan, selection: &Selection, target: &ClusterMap) -> Restore
     RestoreNamespace {
         name: selection.target.clone(),
         layout: record.layout.into(),
-        checks_scripts: sites.is_some_and(|sites| sites.checks_scripts)
-            && target.cluster_version.allows(Feature::ScriptConditions),
         first_slots: shards.iter().map(|shard| shard.slots.start).collect(),
         settings,
         initial_shards: if record.is_built_in() { count } else { record.initial_shards },

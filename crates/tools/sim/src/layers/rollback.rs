@@ -89,7 +89,6 @@ impl<'a> Round<'a> {
             retention: Retention::default(),
             initial_shards: 1,
             privacy: None,
-            checks_scripts: false,
         };
         let (namespaces, timeout_ms) = ((0..3).map(namespace).collect(), TIMEOUT_MS);
         let plan = RestorePlan { request_id, time_ms: 0, timeout_ms, replace: false, namespaces, policies: None };

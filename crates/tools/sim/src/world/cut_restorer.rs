@@ -131,7 +131,6 @@ impl Round {
             retention: Retention::default(),
             initial_shards: self.loads.len() as u16,
             privacy: self.privacy.clone(),
-            checks_scripts: false,
         }];
         let Round { request_id, time_ms, .. } = *self;
         RestorePlan { request_id, time_ms, timeout_ms: TIMEOUT_MS, replace: true, namespaces, policies: None }

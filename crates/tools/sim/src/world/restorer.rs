@@ -191,7 +191,6 @@ impl Round {
                     retention,
                     initial_shards: 1,
                     privacy: None,
-                    checks_scripts: false,
                 }];
                 let (request_id, timeout_ms) = (self.number, TIMEOUT_MS);
                 let plan =

@@ -8,17 +8,8 @@ fn take_over(id: u64, epoch: u32, promotes: bool) -> AdminCommand {
 
 fn arrange(epoch: u32, number: u64, first_slots: &[u16], kept: &[(u32, Option<u16>)]) -> AdminCommand {
     let (name, layout, first_slots) = ("shop".into(), Layout::Sharded, first_slots.into());
-    let (settings, retention, privacy, checks_scripts) = Default::default();
-    let namespaces = vec![NamespacePlan {
-        name,
-        layout,
-        first_slots,
-        settings,
-        retention,
-        initial_shards: 1,
-        privacy,
-        checks_scripts,
-    }];
+    let (settings, retention, privacy) = Default::default();
+    let namespaces = vec![NamespacePlan { name, layout, first_slots, settings, retention, initial_shards: 1, privacy }];
     let plan = RestorePlan { request_id: 1, time_ms: 1, timeout_ms: 1, replace: false, namespaces, policies: None };
     let arrangement = Arrangement { epoch, number, plan, kept: kept.into() };
     RestoreChange::Standby(StandbyChange::Arrange(Box::new(arrangement))).into()

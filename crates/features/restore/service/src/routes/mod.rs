@@ -173,7 +173,6 @@ fn namespace_plan(namespace: RestoreNamespace) -> Result<NamespacePlan, Error> {
         quota_bytes,
         history_ms,
         revisions,
-        checks_scripts,
         ..
     } = namespace;
     let (settings, retention) = (namespaces::settings(settings)?, Retention { quota_bytes, history_ms, revisions });
@@ -181,16 +180,7 @@ fn namespace_plan(namespace: RestoreNamespace) -> Result<NamespacePlan, Error> {
         namespace.retention_rules.into_iter().map(|(pattern, max_age_ms)| privacy::Retention { pattern, max_age_ms });
     let rules = privacy::Rules { subjects: namespace.privacy_rules, retention: limits.collect() };
     let privacy = Some(rules).filter(|rules| *rules != privacy::Rules::default());
-    Ok(NamespacePlan {
-        name,
-        layout: layout.into(),
-        first_slots,
-        settings,
-        retention,
-        initial_shards,
-        privacy,
-        checks_scripts,
-    })
+    Ok(NamespacePlan { name, layout: layout.into(), first_slots, settings, retention, initial_shards, privacy })
 }
 
 /// The namespaces of a restore that hold data. With `replace`, one that cannot be asked counts as such.
