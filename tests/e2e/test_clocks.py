@@ -113,7 +113,7 @@ def test_a_cut_off_site_that_starts_ahead_replaces_no_key(is_reboot):
         system.step(2 * HOUR, 1)
         for _ in range(2):
             system.start_node(1)
-            proc.wait_for("the site", lambda: system.get(1, "/readyz?namespace=carts")[0] == 200)
+            proc.wait_for("the site", lambda: system.status(1) and system.get(1, "/readyz?namespace=carts")[0] == 200)
             with sites.log_in(system.nodes[1], "carts") as us:
                 assert us.call("SET", "code", "v", "EX", HOUR) == "OK"
                 replies = us.pipeline([("HSET", "cart", "b", 2), ("INCR", "count")])
