@@ -54,6 +54,8 @@ pub struct Watching {
     hub: OnceCell<SharedHub>,
     /// Wakes the idle tail after a watch request.
     wanted: Notify,
+    /// Wakes the reader of the history.
+    is_behind: Notify,
 }
 
 impl Watching {
@@ -87,7 +89,31 @@ fn wake(all: &[Arc<Notify>]) {
 /// Serves the watchers of a namespace for as long as it exists and the node runs.
 pub async fn serve(api: Arc<Api>) {
     let _tail = tasks::spawn_job("watch-events", &api, tail).owned();
+    let _history = tasks::spawn_job("watch-history", &api, read_history).owned();
     supervise(&api).await;
+}
+
+/// Reads the history for the watchers that are behind. It queues their events itself, because a stalled client's stream is not polled.
+async fn read_history(api: Arc<Api>) {
+    loop {
+        let next = api.watching.hub.get().and_then(|hub| Some((hub, hub.lock().next_read()?)));
+        let Some((hub, after)) = next else {
+            api.watching.is_behind.notified().await;
+            continue;
+        };
+        // For the events as they are read, and as they are queued.
+        let memory = api.node.memory.backlogs.streams.reserve(2 * READ_BYTES as usize);
+        let batch = api.ask::<WatchResponse>(events_after(&api, after, 0), Consistency::Eventual).await;
+        let mut woken = Vec::new();
+        batch.iter().for_each(|batch| hub.lock().caught_up(after, batch, &mut woken));
+        drop(memory);
+        wake(&woken);
+        if batch.is_ok_and(|batch| goes_beyond(&batch, after)) {
+            tokio::task::yield_now().await;
+        } else {
+            tokio::time::sleep(RETRY).await;
+        }
+    }
 }
 
 /// Delivers the namespace's events to the watchers for as long as the node serves. Without watchers nothing is read.
@@ -307,10 +333,11 @@ impl WatchStream {
                     self.dequeued.notify_one();
                     return Ok(answers);
                 }
-                Next::Read { .. } if !may_grow => wait_for_memory().await,
-                Next::Read { after } => {
-                    // Boxed like a request.
-                    Box::pin(self.read(after)).await;
+                Next::Read if !may_grow => wait_for_memory().await,
+                Next::Read => {
+                    self.hub.lock().await_history(self.id);
+                    self.call.api.watching.is_behind.notify_one();
+                    self.wake.notified().await;
                     has_read = true;
                 }
                 Next::Wait => self.wake.notified().await,
@@ -329,22 +356,6 @@ impl WatchStream {
             answers.push(answer);
         }
         answers
-    }
-
-    /// Reads on in the history. That may take long, for which the other streams of the connection need not wait.
-    async fn read(&self, after: i64) {
-        let (api, hub, id) = (self.call.api.clone(), self.hub.clone(), self.id);
-        // For the events as they are read, and as they are queued.
-        let memory = api.node.memory.backlogs.streams.reserve(2 * READ_BYTES as usize);
-        // The task queues them itself, because the stream of a stalled client is not polled.
-        let reading = tasks::spawn("watch-history", async move {
-            let _memory = memory;
-            let batch = api.ask::<WatchResponse>(events_after(&api, after, 0), Consistency::Eventual).await;
-            batch.inspect(|batch| hub.lock().caught_up(id, after, batch)).is_ok_and(|batch| goes_beyond(&batch, after))
-        });
-        if !reading.await.unwrap_or(false) {
-            tokio::time::sleep(RETRY).await;
-        }
     }
 
     /// Why the stream ends, if it does.

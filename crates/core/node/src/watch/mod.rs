@@ -20,6 +20,7 @@
 //! Not here: where events come from, and whether the client may watch them.
 
 mod answer;
+mod history;
 mod index;
 mod range;
 mod shared;
@@ -50,6 +51,10 @@ pub struct Hub<W> {
     index: Index,
     /// Streams with an unanswered progress request.
     awaiting_progress: BTreeSet<StreamId>,
+    /// Streams that wait for a read of the history.
+    awaiting_history: BTreeSet<StreamId>,
+    /// Whether the last read was for the stream that was closest to the present.
+    reads_closest: bool,
     next_stream: StreamId,
 }
 
@@ -62,6 +67,8 @@ impl<W: Clone> Hub<W> {
             streams: BTreeMap::new(),
             index: Index::default(),
             awaiting_progress: BTreeSet::new(),
+            awaiting_history: BTreeSet::new(),
+            reads_closest: false,
             next_stream: 1,
         }
     }
@@ -121,6 +128,7 @@ impl<W: Clone> Hub<W> {
     /// Closes a stream and drops its watchers.
     pub fn close(&mut self, id: StreamId) {
         self.awaiting_progress.remove(&id);
+        self.awaiting_history.remove(&id);
         let Some(stream) = self.streams.remove(&id) else { return };
         for (watch_id, watcher) in &stream.watchers {
             self.index.remove(&watcher.range, (id, *watch_id));
@@ -267,50 +275,7 @@ impl<W: Clone> Hub<W> {
         if let Some(answer) = stream.pop() {
             return Next::Send(answer);
         }
-        match stream.behind.first() {
-            Some((next, _)) => Next::Read { after: next - 1 },
-            None => Next::Wait,
-        }
-    }
-
-    /// The answer to `Next::Read`: events after `after`, as in `advance`.
-    pub fn caught_up(&mut self, id: StreamId, after: i64, response: &WatchResponse) {
-        let Some(stream) = self.streams.get_mut(&id) else { return };
-        let upto = response.header.as_ref().map_or(0, |h| h.revision);
-        let asked = stream.behind.range((after + 1, i64::MIN)..).copied().collect::<Vec<_>>();
-        let events = Shared::all(response);
-        for (next, watch_id) in asked {
-            // The rest is read again when the client has read this.
-            if stream.queued_bytes >= stream::QUEUE_BYTES_MAX {
-                break;
-            }
-            let Some(watcher) = stream.watchers.get_mut(&watch_id) else { continue };
-            if response.canceled {
-                if next < response.compact_revision {
-                    stream.behind.remove(&(next, watch_id));
-                    stream.watchers.remove(&watch_id);
-                    stream.push(WatchResponse {
-                        header: Some(ResponseHeader { revision: self.revision, ..Default::default() }),
-                        watch_id,
-                        canceled: true,
-                        compact_revision: response.compact_revision,
-                        ..Default::default()
-                    });
-                }
-                continue;
-            }
-            stream.behind.remove(&(next, watch_id));
-            let is_watched = |e: &&Shared<'_>| e.event.kv.as_ref().is_some_and(|kv| watcher.range.contains(&kv.key));
-            let chosen = events.iter().filter(is_watched).filter_map(|e| watcher.choose(e)).collect();
-            watcher.next = next.max(upto + 1);
-            if watcher.next > self.revision {
-                self.index.insert(watcher.range.clone(), (id, watch_id));
-            } else {
-                stream.behind.insert((watcher.next, watch_id));
-            }
-            stream.deliver(watch_id, chosen, upto);
-        }
-        stream.answer_progress(self.revision);
+        if stream.behind.is_empty() { Next::Wait } else { Next::Read }
     }
 
     /// Sends a progress notification to the watchers that want it and had no event since the last call.

@@ -26,6 +26,12 @@ impl KeyRange {
         }
     }
 
+    /// Its first key.
+    pub(super) fn start(&self) -> &Bytes {
+        let (KeyRange::One(start) | KeyRange::Between(start, _) | KeyRange::From(start)) = self;
+        start
+    }
+
     /// Whether a key is in it.
     #[must_use]
     pub fn contains(&self, key: &[u8]) -> bool {

@@ -23,11 +23,8 @@ const OVERHEAD_BYTES: usize = 200;
 pub enum Next {
     /// Send this.
     Send(Answer),
-    /// Read events after this revision from the history, and hand them to `Hub::caught_up`.
-    Read {
-        /// The last revision that is not wanted.
-        after: i64,
-    },
+    /// Some watchers are behind: call `Hub::await_history` once there is memory for their events.
+    Read,
     /// Nothing until it is woken.
     Wait,
 }

@@ -105,6 +105,16 @@ impl Rig {
         wake.len()
     }
 
+    fn next_read(&mut self) -> i64 {
+        self.hub.await_history(self.id);
+        self.hub.next_read().unwrap()
+    }
+
+    fn caught_up(&mut self, after: i64, response: &WatchResponse) {
+        self.hub.await_history(self.id);
+        self.hub.caught_up(after, response, &mut Vec::new());
+    }
+
     /// The stream's responses, until it has to read or wait.
     #[track_caller]
     fn expect(&mut self, told: &[&str]) {
@@ -112,8 +122,8 @@ impl Rig {
         loop {
             match self.hub.next(self.id) {
                 Next::Send(answer) => all.push(show(&sent(&answer))),
-                Next::Read { after } => {
-                    all.push(format!("read after {after}"));
+                Next::Read => {
+                    all.push(format!("read after {}", self.next_read()));
                     break;
                 }
                 Next::Wait => break,
@@ -163,9 +173,9 @@ fn one_that_begins_in_the_past_catches_up_and_misses_nothing() {
     rig.expect(&["0 created upto 5", "read after 1"]);
     // Meanwhile the tail moves on.
     rig.advance("a=6@6", 6);
-    rig.hub.caught_up(rig.id, 1, &news("a=1@1 a=2@2 b=3@3", 4));
+    rig.caught_up(1, &news("a=1@1 a=2@2 b=3@3", 4));
     rig.expect(&["0 a=2@2 upto 4", "read after 4"]);
-    rig.hub.caught_up(rig.id, 4, &news("a=6@6 a=7@7", 7));
+    rig.caught_up(4, &news("a=6@6 a=7@7", 7));
     rig.advance("a=7@7 a=8@8", 8);
     rig.expect(&["0 a=6@6 a=7@7 upto 7", "0 a=8@8 upto 8"]);
 }
@@ -176,7 +186,7 @@ fn one_whose_past_is_compacted_is_told_from_where_on_there_is_one() {
     rig.watch("a", "", 2, |_| {});
     rig.watch("a", "", 4, |_| {});
     rig.expect(&["0 created upto 5", "1 created upto 5", "read after 1"]);
-    rig.hub.caught_up(rig.id, 1, &compacted(4));
+    rig.caught_up(1, &compacted(4));
     rig.expect(&["0 canceled compacted 4 upto 5", "read after 3"]);
 }
 
@@ -199,7 +209,7 @@ fn progress_is_told_when_it_is_true_for_all() {
     rig.watch("a", "", 3, |_| {});
     rig.progress();
     rig.expect(&["0 created upto 5", "read after 2"]);
-    rig.hub.caught_up(rig.id, 2, &news("a=3@3", 5));
+    rig.caught_up(2, &news("a=3@3", 5));
     rig.expect(&["0 a=3@3 upto 5", "-1 upto 5"]);
     rig.progress();
     rig.expect(&["-1 upto 5"]);
@@ -277,12 +287,12 @@ fn a_client_that_does_not_read_falls_behind_and_holds_little() {
                 assert_eq!(answer.whole().events[0].kv.as_ref().unwrap().mod_revision, last + 1);
                 last += 1;
             }
-            Next::Read { after } => break after,
+            Next::Read => break rig.next_read(),
             Next::Wait => panic!("it is behind"),
         }
     };
     assert!((last, after) == (last, last) && last < 12, "{last} {after}");
-    rig.hub.caught_up(rig.id, after, &news("a=12@12", 29));
+    rig.caught_up(after, &news("a=12@12", 29));
     rig.advance("a=30@30", 30);
     rig.expect(&["0 a=12@12 upto 29", "0 a=30@30 upto 30"]);
 }
@@ -296,7 +306,7 @@ fn a_tail_that_lost_its_place_sends_everybody_to_the_history() {
     rig.hub.advance(&compacted(20), &mut wake);
     assert_eq!((wake.len(), rig.hub.revision()), (1, 19));
     rig.expect(&["read after 5"]);
-    rig.hub.caught_up(rig.id, 5, &compacted(20));
+    rig.caught_up(5, &compacted(20));
     rig.expect(&["0 canceled compacted 20 upto 19"]);
 }
 
@@ -355,7 +365,7 @@ fn a_queued_event_keeps_nothing_else_in_memory_and_watchers_who_want_the_same_sh
     rig.watch("a", "", 2, |_| {});
     rig.expect(&["0 created upto 5", "1 created upto 5", "2 created upto 5", "3 created upto 5", "read after 1"]);
     assert!(!is_kept(&news("a=6@6 x=6@6", 6), |answer| rig.hub.advance(answer, &mut Vec::new())));
-    assert!(!is_kept(&news("a=2@2 x=2@2", 6), |answer| rig.hub.caught_up(rig.id, 1, answer)));
+    assert!(!is_kept(&news("a=2@2 x=2@2", 6), |answer| rig.caught_up(1, answer)));
     let mut values = Vec::new();
     while let Next::Send(answer) = rig.hub.next(rig.id) {
         values.extend(answer.whole().events.into_iter().map(|event| event.kv.unwrap().value));
@@ -372,4 +382,25 @@ fn ranges() {
     let has = |range: Option<KeyRange>, key: &str| range.unwrap().contains(key.as_bytes());
     assert!(has(range("a", "\0"), "zz") && !has(range("b", "\0"), "a"));
     assert!(has(range("", "\0"), "a") && has(range("a", "b"), "ab") && !has(range("a", "b"), "b"));
+}
+
+#[test]
+fn streams_that_resume_together_share_the_reads_of_the_history() {
+    let mut hub = Hub::new(100);
+    let streams = Vec::from_iter((0..50).map(|number| hub.open(number)));
+    for (number, id) in (0..).zip(&streams) {
+        let start_revision = if number == 49 { 99 } else { 2 + number };
+        let create = WatchCreateRequest { key: "idle".into(), start_revision, ..Default::default() };
+        hub.request(*id, WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) }, 100);
+        assert!(matches!((hub.next(*id), hub.next(*id)), (Next::Send(_), Next::Read)));
+        hub.await_history(*id);
+    }
+    let (mut reads, mut woken) = (Vec::new(), Vec::new());
+    while let Some(after) = hub.next_read() {
+        hub.caught_up(after, &news("", (after + 10).min(100)), &mut woken);
+        reads.push(after);
+    }
+    assert_eq!((reads[0], woken[0]), (98, 49), "a short way is not held up");
+    assert!(reads.len() < 20, "{reads:?}");
+    assert_eq!((woken.len(), hub.count()), (50, (50, 0)));
 }

@@ -29,8 +29,8 @@ pub enum Ask {
     Skip,
     /// The next events, for all watchers that are in step.
     Tail,
-    /// Events after a revision, for the watchers of a stream that are behind.
-    History { connection: u64, stream: StreamId, after: i64 },
+    /// Events after a revision, for the watchers that are behind.
+    History(i64),
 }
 
 /// An event that resumes the watchers.
@@ -40,8 +40,8 @@ pub enum Wake {
     Answer(Ask, Result<Reply, Fault>),
     /// The tail tries again.
     Follow,
-    /// A stream of a connection may read the history again.
-    Read(u64, StreamId),
+    /// The history may be read again.
+    Read,
     /// A connection's poll with this number times out.
     PollEnds(u64, u64),
 }
@@ -53,6 +53,8 @@ pub struct Watching {
     hub: Option<Hub<u64>>,
     /// The tail runs.
     follows: bool,
+    /// The history is being read.
+    reads: bool,
     /// The requests of connections whose streams are not open yet.
     opening: BTreeMap<u64, Vec<RequestUnion>>,
     watchers: BTreeMap<u64, WatchStream>,
@@ -63,8 +65,6 @@ pub struct Watching {
 /// The stream of a connection.
 struct WatchStream {
     stream: StreamId,
-    /// It waits for the history.
-    reads: bool,
     /// The number of its client's latest poll; 0 for the one that opened the stream.
     poll: u64,
     /// Its client is reading.
@@ -120,22 +120,14 @@ impl SimNode {
                 }
                 Err(_) => out.push(NodeEffect::wake(RETRY, Wake::Follow)),
             },
-            Wake::Answer(Ask::History { connection, stream, after }, answer) => {
+            Wake::Answer(Ask::History(after), answer) => {
                 let news = decode::<WatchResponse>(answer).ok();
-                if let (Some(hub), Some(news)) = (&mut self.watching.hub, &news) {
-                    hub.caught_up(stream, after, news);
-                }
+                news.iter().for_each(|news| self.with_hub(now, out, |hub, woken| hub.caught_up(after, news, woken)));
                 let goes_beyond = news.is_some_and(|news| news.canceled || revision(news.header) > after);
-                let pause = if goes_beyond { Duration::ZERO } else { RETRY };
-                out.push(NodeEffect::wake(pause, Wake::Read(connection, stream)));
+                out.push(NodeEffect::wake(if goes_beyond { Duration::ZERO } else { RETRY }, Wake::Read));
             }
             Wake::Follow => self.follow(now, out),
-            Wake::Read(connection, stream) => {
-                if let Some(watcher) = self.watching.watchers.get_mut(&connection).filter(|s| s.stream == stream) {
-                    watcher.reads = false;
-                    self.tell(connection, now, out);
-                }
-            }
+            Wake::Read => self.read_history(now, out),
             Wake::PollEnds(connection, poll) => {
                 if let Some(watcher) = self.watching.watchers.get_mut(&connection).filter(|s| s.poll == poll)
                     && std::mem::take(&mut watcher.listens)
@@ -175,7 +167,7 @@ impl SimNode {
         for request in requests {
             hub.request(stream, WatchRequest { request_union: Some(request) }, present);
         }
-        self.watching.watchers.insert(connection, WatchStream { stream, reads: false, poll: 0, listens: true });
+        self.watching.watchers.insert(connection, WatchStream { stream, poll: 0, listens: true });
         self.tell(connection, now, out);
         if !std::mem::replace(&mut self.watching.follows, true) {
             self.ask(Ask::Skip, now, out);
@@ -201,23 +193,31 @@ impl SimNode {
     /// Sends the pending responses to a client that is polling. Those of other clients pile up in the hub.
     fn tell(&mut self, connection: u64, now: Mono, out: &mut Vec<NodeEffect>) {
         let Watching { hub: Some(hub), watchers, .. } = &mut self.watching else { return };
-        let Some(watcher) = watchers.get_mut(&connection).filter(|s| s.listens && !s.reads) else { return };
+        let Some(watcher) = watchers.get_mut(&connection).filter(|s| s.listens) else { return };
         let stream = watcher.stream;
         let mut answers = Vec::new();
         let behind = loop {
             match hub.next(stream) {
                 Next::Send(answer) => answers.push(answer.whole()),
-                Next::Read { after } => break Some(after),
-                Next::Wait => break None,
+                next => break next == Next::Read,
             }
         };
-        (watcher.listens, watcher.reads) = (answers.is_empty(), behind.is_some());
+        watcher.listens = answers.is_empty();
         if !answers.is_empty() {
             out.push(NodeEffect::Replies(connection, vec![Listen::reply(&answers)]));
         }
-        if let Some(after) = behind {
-            self.ask(Ask::History { connection, stream, after }, now, out);
+        if behind {
+            hub.await_history(stream);
+            if !self.watching.reads {
+                self.read_history(now, out);
+            }
         }
+    }
+
+    fn read_history(&mut self, now: Mono, out: &mut Vec<NodeEffect>) {
+        let after = self.watching.hub.as_mut().and_then(Hub::next_read);
+        self.watching.reads = after.is_some();
+        after.into_iter().for_each(|after| self.ask(Ask::History(after), now, out));
     }
 
     /// Asks the replica here, or the leader where there is none.
@@ -226,7 +226,7 @@ impl SimNode {
         let work = match ask {
             Ask::Admit(_) | Ask::Skip => Coordinate::Status,
             Ask::Tail => events(self.watching.hub.as_ref().map_or(0, Hub::revision), TAIL_WAIT_MS),
-            Ask::History { after, .. } => events(after, 0),
+            Ask::History(after) => events(after, 0),
         };
         // These reads do not look at the wall clock.
         self.coordinate(Waiter::Watching(ask), work, Freshness::Any, now, WallMs(0), out);

@@ -1,0 +1,104 @@
+//! Serves the watchers that are behind. One read of the history serves every stream that waits for those revisions.
+
+use super::shared::Shared;
+use super::stream::{QUEUE_BYTES_MAX, Stream};
+use super::{Hub, Index, KeyRange, StreamId};
+use bytes::Bytes;
+use etcd::etcdserverpb::{ResponseHeader, WatchResponse};
+
+/// The events of one read.
+struct Batch<'a> {
+    events: Vec<Shared<'a>>,
+    /// Each event's key and position, sorted.
+    keys: Vec<(&'a Bytes, usize)>,
+}
+
+impl<'a> Batch<'a> {
+    fn of(response: &'a WatchResponse) -> Batch<'a> {
+        let keys = response.events.iter().zip(0..).filter_map(|(event, at)| Some((&event.kv.as_ref()?.key, at)));
+        let mut keys = Vec::from_iter(keys);
+        keys.sort_unstable();
+        Batch { events: Shared::all(response), keys }
+    }
+
+    /// The events of a range, in their order.
+    fn within(&self, range: &KeyRange) -> impl Iterator<Item = &Shared<'a>> + use<'_, 'a> {
+        let from = &self.keys[self.keys.partition_point(|(key, _)| *key < range.start())..];
+        let mut positions = Vec::from_iter(from.iter().take_while(|(key, _)| range.contains(key)).map(|(_, at)| *at));
+        positions.sort_unstable();
+        positions.into_iter().map(|at| &self.events[at])
+    }
+}
+
+impl<W: Clone> Hub<W> {
+    /// The answer to [`Next::Read`](super::Next::Read). The stream is woken when it has something to send, or has caught up.
+    pub fn await_history(&mut self, id: StreamId) {
+        self.awaiting_history.insert(id);
+    }
+
+    /// The revision after which the history is to be read next, if any stream waits. The stream that is furthest behind takes turns
+    /// with the one that is closest, so that streams come together, and a short way is not held up by a long one.
+    pub fn next_read(&mut self) -> Option<i64> {
+        let streams = self.awaiting_history.iter().filter_map(|id| self.streams.get(id));
+        let wanted = streams.filter_map(|stream| stream.behind.first()).map(|(next, _)| next - 1);
+        self.reads_closest = !self.reads_closest;
+        if self.reads_closest { wanted.max() } else { wanted.min() }
+    }
+
+    /// Takes the events after `after`, as in `advance`. `wake` gets the streams that wait no longer.
+    pub fn caught_up(&mut self, after: i64, response: &WatchResponse, wake: &mut Vec<W>) {
+        let Hub { streams, index, awaiting_history, revision, .. } = self;
+        let (batch, upto) = (Batch::of(response), response.header.as_ref().map_or(0, |header| header.revision));
+        awaiting_history.retain(|id| {
+            let Some(stream) = streams.get_mut(id) else { return false };
+            if response.canceled {
+                cancel_compacted(stream, response.compact_revision, *revision);
+            } else if after < upto {
+                serve((*id, stream), index, &batch, (after, upto), *revision);
+            }
+            stream.answer_progress(*revision);
+            let waits = stream.queued_bytes == 0 && !stream.behind.is_empty();
+            wake.extend((!waits).then(|| stream.wake.clone()));
+            waits
+        });
+    }
+}
+
+fn cancel_compacted<W>(stream: &mut Stream<W>, compact_revision: i64, revision: i64) {
+    while let Some(&(next, watch_id)) = stream.behind.first()
+        && next < compact_revision
+        && stream.queued_bytes < QUEUE_BYTES_MAX
+    {
+        stream.behind.pop_first();
+        stream.watchers.remove(&watch_id);
+        let header = Some(ResponseHeader { revision, ..Default::default() });
+        stream.push(WatchResponse { header, watch_id, canceled: true, compact_revision, ..Default::default() });
+    }
+}
+
+/// Queues a batch for the stream's watchers that go on within it. Those that pass the hub's `revision` are synced.
+fn serve<W>(
+    (id, stream): (StreamId, &mut Stream<W>),
+    index: &mut Index,
+    batch: &Batch<'_>,
+    (after, upto): (i64, i64),
+    revision: i64,
+) {
+    let served = Vec::from_iter(stream.behind.range((after + 1, i64::MIN)..=(upto, i64::MAX)).copied());
+    for (next, watch_id) in served {
+        // The rest is read again when the client has read this.
+        if stream.queued_bytes >= QUEUE_BYTES_MAX {
+            break;
+        }
+        let Some(watcher) = stream.watchers.get_mut(&watch_id) else { continue };
+        stream.behind.remove(&(next, watch_id));
+        let chosen = batch.within(&watcher.range).filter_map(|event| watcher.choose(event)).collect();
+        watcher.next = upto + 1;
+        if watcher.next > revision {
+            index.insert(watcher.range.clone(), (id, watch_id));
+        } else {
+            stream.behind.insert((watcher.next, watch_id));
+        }
+        stream.deliver(watch_id, chosen, upto);
+    }
+}
