@@ -4,7 +4,7 @@ use prost::Message as _;
 use std::error::Error;
 use std::path::PathBuf;
 
-const FILES: [&str; 11] = [
+const FILES: [&str; 12] = [
     "mvcc.proto",
     "auth_data.proto",
     "header.proto",
@@ -16,6 +16,7 @@ const FILES: [&str; 11] = [
     "auth.proto",
     "lock.proto",
     "election.proto",
+    "import.proto",
 ];
 
 fn main() -> Result<(), Box<dyn Error>> {

@@ -439,7 +439,7 @@ fn start_worker(
         },
         script_server: Some(node.calls.script_server()),
         script_threads: Some(host::worker::spawn_script_thread),
-        coordination: node.config.coordination_limits(),
+        coordination: node.config.shard_limits(),
         budgets: node.config.budgets.clone(),
         placement: node.config.placement,
         check: CheckConfig { interval: node.config.check_every, ..CheckConfig::default() },

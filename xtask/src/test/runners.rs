@@ -20,6 +20,7 @@ const FRESH_SEEDS: &[&str] = &[
     "--layer metering --duration 15",
     "--layer erasure --duration 15",
     "--layer rollback --duration 15",
+    "--layer imports --duration 15",
     "--layer transactions --duration 60",
     "--layer pauses --duration 60",
     "--layer sites --duration 30",

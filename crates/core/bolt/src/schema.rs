@@ -51,6 +51,12 @@ pub struct Place {
 }
 
 impl Place {
+    /// The revision in the key of a version, or of a deletion.
+    #[must_use]
+    pub fn revision_of(encoded: &[u8]) -> Option<i64> {
+        encoded.first_chunk().copied().map(i64::from_be_bytes)
+    }
+
     /// The key of a version, or of a deletion.
     #[must_use]
     pub fn encode(self, deleted: bool) -> Vec<u8> {

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use etcd::authpb::Permission;
 use etcd::etcdserverpb::request_op::Request;
 use etcd::etcdserverpb::{
-    CompactionRequest, DeleteRangeRequest, HashKvRequest, LeaseGrantRequest, LeaseRevokeRequest,
+    CompactionRequest, DeleteRangeRequest, HashKvRequest, ImportRequest, LeaseGrantRequest, LeaseRevokeRequest,
     LeaseTimeToLiveRequest, PutRequest, RangeRequest, TxnRequest,
 };
 use prost::Message;
@@ -20,7 +20,7 @@ pub enum Coordinate {
     Range {
         /// Which.
         request: RangeRequest,
-        /// 0: all of them or a refusal. Else the answer ends after about so many bytes, with `more` set, and counts what it passed; the
+        /// 0: all of them or a refusal. Else the answer ends after about so many bytes or at its limit, with `more` set, and counts what it passed; the
         /// rest begins behind its last key at the revision in its header. Keys in an order of their own are never paged.
         page_bytes: u32,
     },
@@ -32,6 +32,8 @@ pub enum Coordinate {
     Txn(TxnRequest),
     /// Forget what was before a revision.
     Compact(CompactionRequest),
+    /// Write keys with the revisions that they had in another store. Needs cluster version 26.
+    Import(Box<ImportRequest>),
     /// Make a lease.
     LeaseGrant(LeaseGrantRequest),
     /// End a lease and delete its keys.
@@ -141,6 +143,7 @@ impl Coordinate {
             Coordinate::Put(_)
             | Coordinate::DeleteRange(_)
             | Coordinate::Compact(_)
+            | Coordinate::Import(_)
             | Coordinate::LeaseGrant(_)
             | Coordinate::LeaseRevoke(_) => false,
         }
@@ -150,7 +153,7 @@ impl Coordinate {
     #[must_use]
     pub fn adds(&self) -> bool {
         match self {
-            Coordinate::Put(_) | Coordinate::LeaseGrant(_) => true,
+            Coordinate::Put(_) | Coordinate::Import(_) | Coordinate::LeaseGrant(_) => true,
             Coordinate::Txn(request) => puts(request),
             Coordinate::Auth(request) => request.adds(),
             Coordinate::As { work, .. } | Coordinate::Outline { work, .. } => work.adds(),
@@ -165,6 +168,8 @@ impl Coordinate {
             Coordinate::Range { request, .. } => !request.range_end.is_empty(),
             Coordinate::DeleteRange(request) => !request.range_end.is_empty(),
             Coordinate::Txn(request) => walks(request),
+            // It deletes history.
+            Coordinate::Import(_) => true,
             Coordinate::Page(request) => !request.listing.range.range_end.is_empty(),
             _ => false,
         }
@@ -178,6 +183,12 @@ impl Coordinate {
             Coordinate::Put(request) => request.encoded_len(),
             Coordinate::DeleteRange(request) => request.encoded_len(),
             Coordinate::Txn(request) => request.encoded_len(),
+            // Without the revisions, so that a key of the largest size fits.
+            Coordinate::Import(request) => {
+                let versions = request.changes.iter().filter_map(|change| change.kv.as_ref());
+                let leases = request.leases.iter().map(Message::encoded_len);
+                versions.map(|kv| kv.key.len() + kv.value.len()).chain(leases).sum()
+            }
             Coordinate::Auth(request) => request.size_bytes(),
             Coordinate::As { work, .. } | Coordinate::Outline { work, .. } => work.size_bytes(),
             _ => 0,

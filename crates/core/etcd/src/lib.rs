@@ -18,6 +18,9 @@ mod error;
 
 pub use error::{Code, Error};
 
+/// In an import that continues the history, a revision exceeds the one before it by at most this.
+pub const IMPORTED_GAP_MAX: i64 = 16;
+
 /// Keys and events.
 #[allow(missing_docs, clippy::all)]
 pub mod mvccpb {

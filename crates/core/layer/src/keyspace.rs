@@ -4,8 +4,8 @@ use crate::{Committed, Error, Span, Txn};
 use bytes::Bytes;
 use command::Coordinate;
 use etcd::etcdserverpb::{
-    LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveResponse, LeaseRevokeRequest, LeaseRevokeResponse,
-    RangeRequest, RangeResponse, ResponseHeader, TxnResponse, WatchResponse,
+    ImportRequest, ImportResponse, LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveResponse, LeaseRevokeRequest,
+    LeaseRevokeResponse, RangeRequest, RangeResponse, ResponseHeader, TxnResponse, WatchResponse,
 };
 use etcd::mvccpb::KeyValue;
 use prost::Message;
@@ -179,6 +179,11 @@ impl Keyspace {
             Ok(_) | Err(Error::Refused(etcd::Error::Compacted)) => Ok(()),
             Err(error) => Err(error),
         }
+    }
+
+    /// Writes keys with the revisions that they had in another store.
+    pub async fn import(&self, request: ImportRequest) -> Result<ImportResponse, Error> {
+        self.ask(Coordinate::Import(Box::new(request)), Consistency::Linearizable).await
     }
 
     /// Creates a lease. It lasts at least `ttl`, which is rounded up to whole seconds.

@@ -13,6 +13,7 @@
 
 mod error;
 pub mod idempotency;
+mod import;
 mod keyspace;
 mod permissions;
 pub mod session_keys;
@@ -21,6 +22,7 @@ mod txn;
 pub use command::Coordinate;
 pub use error::Error;
 pub use etcd::mvccpb::KeyValue;
+pub use import::Importer;
 pub use keyspace::{BoxFuture, Consistency, Keyspace, Page, Transport};
 pub use permissions::Permissions;
 pub use txn::{Committed, Span, Txn};

@@ -32,9 +32,13 @@ const PROGRESS_KEY: [u8; 1] = [Kind::Restore as u8];
 const LEFT_BEHIND: [Kind; 7] =
     [Kind::Privacy, Kind::Subject, Kind::Check, Kind::Split, Kind::Replies, Kind::Restore, Kind::Audit];
 
-/// A restored etcd namespace starts at this many revisions for each millisecond since the epoch. No namespace is written that fast,
-/// so none ever overtakes the clock. The result stays below 2^53 until the year 2255.
-const REVISIONS_PER_MS: i64 = 1_000;
+/// A restored etcd namespace starts at this many revisions for each millisecond since `REVISIONS_ORIGIN_MS`. No namespace is written
+/// that fast for long, so none overtakes the clock. The result has the 14 digits that Lua's JSON keeps until the year 2057.
+const REVISIONS_PER_MS: i64 = 100;
+/// 2026-01-01.
+const REVISIONS_ORIGIN_MS: u64 = 1_767_225_600_000;
+/// Earlier releases counted microseconds since the epoch. A namespace that has come so far goes on with that rule.
+const MICROSECOND_REVISIONS_MIN: i64 = 1_000_000_000_000_000;
 
 /// A shard's replicated restore state.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -129,10 +133,16 @@ pub struct RevisionClock {
 impl RevisionClock {
     /// A revision above every one that the source, or an earlier restore of it, can have reached by now.
     fn revision_after(self, source: i64) -> i64 {
-        let revisions = |ms: u64| i64::try_from(ms).unwrap_or(i64::MAX).saturating_mul(REVISIONS_PER_MS);
+        let counts_microseconds = source.max(self.replaced) >= MICROSECOND_REVISIONS_MIN;
+        let (origin_ms, per_ms) =
+            if counts_microseconds { (0, 1_000) } else { (REVISIONS_ORIGIN_MS, REVISIONS_PER_MS) };
+        let revisions = |ms: u64| i64::try_from(ms).unwrap_or(i64::MAX).saturating_mul(per_ms);
         // A source can be ahead of the clock if it has run on a machine whose clock was.
         let reachable = source.saturating_add(revisions(self.now_ms.saturating_sub(self.restored_ms)));
-        revisions(self.now_ms.max(self.restored_ms)).max(reachable).max(self.replaced).saturating_add(1)
+        revisions(self.now_ms.max(self.restored_ms).saturating_sub(origin_ms))
+            .max(reachable)
+            .max(self.replaced)
+            .saturating_add(1)
     }
 }
 
@@ -249,9 +259,10 @@ mod tests {
         let at = |now_ms, restored_ms| RevisionClock { now_ms, restored_ms, replaced: 0 };
         let t = 1_800_000_000_000;
         let first = at(t + 10, t).revision_after(500);
-        assert!(first < 1 << 53);
-        assert!(at(t + 11, t).revision_after(500) > first + 999, "the same backup again");
-        assert!(at(t + 30, t + 20).revision_after(first + 9) > first + 19_999, "a backup of the restored namespace");
+        let in_2056 = 2_714_000_000_000;
+        assert!(first < at(in_2056, t).revision_after(first) && at(in_2056, t).revision_after(first) < 10_i64.pow(14));
+        assert!(at(t + 11, t).revision_after(500) > first + 99, "the same backup again");
+        assert!(at(t + 30, t + 20).revision_after(first + 9) > first + 1_999, "a backup of the restored namespace");
         let ahead = 1 << 60;
         assert!(at(t + 11, t).revision_after(ahead) > at(t + 10, t).revision_after(ahead) + 999);
         assert_eq!(RevisionClock { replaced: ahead, ..at(t, t) }.revision_after(5), ahead + 1);

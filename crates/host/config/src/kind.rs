@@ -48,6 +48,8 @@ pub(super) enum Kind {
     Address,
     /// The address of a listener with this usual port, or empty for one that is off.
     AddressOrEmpty(u16),
+    /// A release, such as 1.2.3.
+    Version,
     /// One DNS label.
     Label,
     /// A list of DNS labels.
@@ -147,6 +149,7 @@ impl Kind {
             Kind::Address | Kind::AddressOrEmpty(_) => {
                 address::parse_listener(text).map(Value::Address).map_err(|why| wrong(&why))
             }
+            Kind::Version => super::versions::parse(text).map(Value::Text).ok_or_else(|| wrong(&"is not a version")),
             Kind::Label => parse_label(text).map(Value::Text).ok_or_else(|| wrong(&"is not a DNS label")),
             Kind::AddressRanges => {
                 list(text, |entry| AddressRange::parse(entry).map(|_| entry.to_owned()), "is not an address range")
@@ -232,6 +235,7 @@ impl Kind {
             }
             Kind::Address => "an IP address and a port, such as \"127.0.0.1:6379\" or \"[::1]:6379\"".into(),
             Kind::AddressOrEmpty(port) => format!("an IP address and a port, such as \"127.0.0.1:{port}\", or nothing"),
+            Kind::Version => "a version such as \"1.2.3\"".to_owned(),
             Kind::Label => format!("1 to {LABEL_BYTES_MAX} letters, digits, '_' or inner '-'"),
             Kind::AddressRanges => {
                 "a list of IP addresses, CIDRs or *, with optional ports, such as [\"10.0.0.0/8:8000-8999\", \"*:22\"]"

@@ -48,6 +48,7 @@ mod tests;
 mod tls;
 mod trusted_proxies;
 mod typed;
+mod versions;
 
 pub use self::alerts::{AlertSettings, ReceiverSettings};
 pub use address::{Address, AddressError, Host};
@@ -74,6 +75,7 @@ pub use telemetry::{Collector, TelemetrySettings};
 pub use tls::{TlsMode, TlsSettings, certificate_warnings};
 pub use trusted_proxies::TrustedProxies;
 pub use typed::default_memory_budget;
+pub use versions::Versions;
 
 use cluster::placement::Rules;
 use cluster::{ClusterVersion, NamespaceId, NodeRecord};
@@ -180,6 +182,8 @@ pub struct Config {
     pub coordination_quota_bytes: u64,
     /// Limits and timing of the etcd API.
     pub etcd: EtcdSettings,
+    /// The releases that the ports report.
+    pub versions: Versions,
     /// The service registry.
     pub registry: RegistrySettings,
     /// Timing of consensus.
@@ -408,5 +412,14 @@ impl Config {
             request_bytes: self.etcd.max_request_bytes,
             ..node::CoordinationLimits::default()
         }
+    }
+
+    /// The same as a shard enforces them. The etcd port limits its clients' transactions, and those of layers may be longer.
+    #[must_use]
+    pub fn shard_limits(&self) -> node::CoordinationLimits {
+        /// Enough for a transaction of the Consul port, whose operations have up to two conditions each.
+        const LAYER_OPERATIONS: usize = 512;
+        let limits = self.coordination_limits();
+        node::CoordinationLimits { operations: limits.operations.max(LAYER_OPERATIONS), ..limits }
     }
 }

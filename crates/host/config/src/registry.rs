@@ -42,6 +42,8 @@ pub struct RegistrySettings {
     pub recursors: Vec<SocketAddr>,
     /// The role of requests without credentials on the Consul port.
     pub anonymous_role: Option<String>,
+    /// The node of the callers that name none.
+    pub shared_agent: Option<String>,
     /// The largest KV value.
     pub value_bytes_max: usize,
     /// The largest body of a KV transaction.
@@ -59,6 +61,7 @@ pub(super) fn read(typed: &Typed<'_>, report: &mut Report) -> RegistrySettings {
         check_targets: check_targets::read(typed, report),
         recursors: typed.list("registry.recursors").iter().filter_map(|entry| parse_name_server(entry)).collect(),
         anonymous_role: Some(typed.text("registry.anonymous_role")).filter(|role| !role.is_empty()),
+        shared_agent: Some(typed.text("registry.shared_agent")).filter(|node| !node.is_empty()),
         value_bytes_max: typed.number(VALUE_SIZE) as usize,
         txn_bytes_max: typed.number(TXN_SIZE) as usize,
         list_bytes_max: match typed.value("registry.kv.max_list_size") {

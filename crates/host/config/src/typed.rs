@@ -202,6 +202,7 @@ impl<'a> Typed<'a> {
             shards: u16::try_from(self.number("namespaces.cluster.shards")).unwrap_or(cluster::SHARDS_MAX),
             budgets: self.budgets(),
             coordination_quota_bytes: self.number("namespaces.coordination.quota"),
+            versions: super::versions::read(self),
             etcd: super::EtcdSettings {
                 max_txn_ops: self.number("etcd.max_txn_ops") as usize,
                 max_request_bytes: self.number("etcd.max_request_bytes") as usize,

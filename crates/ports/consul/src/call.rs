@@ -87,7 +87,7 @@ pub async fn answer(port: &Port, client: &Client, http: Request<Incoming>) -> hy
             Ok(route) => dispatch(port, client, route, (head, &mut body), &request).await,
             Err(error) => Err(error),
         };
-        let cause = answer.as_ref().err().map(|error| error.cause);
+        let cause = answer.as_ref().err().filter(|error| error.status != StatusCode::OK).map(|error| error.cause);
         let answer = answer.unwrap_or_else(|error| Response::from(error).into());
         request.finish(completion(&answer, cause));
         let mut response = encode(answer);

@@ -25,6 +25,7 @@ pub fn describe(call: &Call<'_>) -> Response {
     let cluster = Cluster {
         datacenter: call.datacenter(),
         version: host::VERSION,
+        api_version: &node.config.versions.consul,
         own_id: node.id.0,
         leader: shard.and_then(|shard| shard.leader()).map(|leader| leader.0),
         servers: servers.collect(),

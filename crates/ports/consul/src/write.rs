@@ -2,6 +2,7 @@
 
 use super::admission::ERRORS;
 use super::call::Call;
+use ::cluster::Feature;
 use ::consul::{Endpoint, Error, Response, WriteRequest};
 use bytes::Bytes;
 use feature_discovery::Hosted;
@@ -25,6 +26,8 @@ pub fn body_bytes_max(node: &Node, endpoint: Endpoint) -> usize {
     match endpoint {
         Endpoint::KvPut => node.config.registry.value_bytes_max,
         Endpoint::Txn => node.config.registry.txn_bytes_max,
+        // One value in base64, beside sessions.
+        Endpoint::Import => node.config.registry.value_bytes_max.div_ceil(3) * 4 + JSON_BYTES_MAX,
         _ => JSON_BYTES_MAX,
     }
 }
@@ -38,6 +41,10 @@ pub async fn serve(call: &Call<'_>, hosted: &Hosted, body: &mut Incoming) -> Res
     // The response to a transaction can be large, and cannot be refused once it has written.
     if call.route.endpoint == Endpoint::Txn && call.port.node.memory.must_refuse(0) {
         return Err(Error::busy());
+    }
+    let version = call.port.node.shared.table().map.cluster_version;
+    if call.route.endpoint == Endpoint::Import && !version.allows(Feature::OrderedImports) {
+        return Err(Error::new(501, "An import keeps indexes only after `polder cluster upgrade` has finished"));
     }
     let permissions = call.permissions()?;
     let request = WriteRequest {

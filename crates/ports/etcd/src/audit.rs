@@ -18,8 +18,10 @@ pub fn accesses(work: &Coordinate) -> Vec<KeyAccess> {
         Coordinate::DeleteRange(delete) => add(&mut all, (delete.prev_kv, true), &delete.key, &delete.range_end),
         Coordinate::Txn(txn) => add_txn(&mut all, txn),
         Coordinate::Auth(Auth::Check(Right::Watch { key, range_end })) => add(&mut all, (true, false), key, range_end),
-        // These change keys without naming them.
-        Coordinate::LeaseRevoke(_) | Coordinate::Compact(_) => add(&mut all, (false, true), &zero, &zero),
+        // These may change any key.
+        Coordinate::LeaseRevoke(_) | Coordinate::Compact(_) | Coordinate::Import(_) => {
+            add(&mut all, (false, true), &zero, &zero)
+        }
         _ => {}
     }
     all

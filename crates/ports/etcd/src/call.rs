@@ -5,13 +5,15 @@ use super::auth::unexpired;
 use super::consistency::{Choice, Client};
 use super::cost::Pending;
 use super::header::Headed;
+use super::key_count::KeyCount;
+use super::paging::Counts;
 use super::port::{Port, addressed};
 use super::status::{ERRORS, internal, is_refusal, no_keyspace, of, of_fault, of_text};
 use super::watch::Watching;
 use axum::http::HeaderMap;
 use bytes::Bytes;
-use cluster::{Consistency, DEFAULT_KEYSPACE, Freshness, ShardRecord};
-use command::{Auth, Caller, Coordinate, Fault, Reply, Right};
+use cluster::{Consistency, DEFAULT_KEYSPACE, Feature, Freshness, ShardRecord};
+use command::{Auth, Caller, Coordinate, Fault, Grants, Reply, Right};
 use etcd::Error;
 use etcd::etcdserverpb::{
     AuthStatusResponse, RangeRequest, ResponseHeader, TxnRequest, range_request::SortTarget, request_op::Request,
@@ -42,6 +44,10 @@ pub struct Api {
     pub node: Arc<Node>,
     /// Watchers of this node.
     pub watching: Watching,
+    pub counts: Counts,
+    pub key_count: KeyCount,
+    /// The keys that clients of this node have put.
+    pub puts: AtomicU64,
     /// The state shared by all etcd namespaces.
     pub port: Arc<Port>,
     /// The namespace's name for etcd clients.
@@ -99,6 +105,9 @@ impl Api {
             cluster_id: xxh3_64_with_seed(port.node.config.cluster.as_bytes(), seed).max(1),
             node: port.node.clone(),
             watching: Watching::default(),
+            counts: Counts::default(),
+            key_count: KeyCount::default(),
+            puts: AtomicU64::new(0),
             port,
             name: name.to_owned(),
             shard,
@@ -160,6 +169,15 @@ impl Api {
     pub async fn ask<T: Message + Default>(&self, work: Coordinate, level: Consistency) -> Result<T, Status> {
         let freshness = if level == Consistency::Eventual { Freshness::Any } else { Freshness::Latest };
         decode(self.answer(work, freshness).await.map_err(|fault| self.status(&fault))?.0)
+    }
+
+    /// A request with root's rights, if the cluster version has them for nodes.
+    pub fn as_node(&self, work: Coordinate) -> Coordinate {
+        if !self.node.shared.table().map.cluster_version.allows(Feature::Identity) {
+            return work;
+        }
+        let grants = Grants { is_root: true, permissions: Vec::new() };
+        Coordinate::As { caller: Caller::Granted(Arc::new(grants)), work: Box::new(work) }
     }
 
     fn status(&self, fault: &Fault) -> Status {

@@ -30,6 +30,7 @@ headed![
     DeleteRangeResponse,
     TxnResponse,
     CompactionResponse,
+    ImportResponse,
     LeaseGrantResponse,
     LeaseRevokeResponse,
     LeaseKeepAliveResponse,

@@ -4,8 +4,7 @@ use super::call::Api;
 use super::consistency::Client;
 use super::port::Port;
 use super::status::{is_refusal, of};
-use super::{CLUSTER_VERSION, VERSION};
-use axum::extract::FromRequestParts;
+use axum::extract::{FromRequestParts, State};
 use axum::http::request::Parts;
 use axum::http::{StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
@@ -38,8 +37,9 @@ fn parameter<'u>(uri: &'u Uri, name: &str) -> Option<&'u str> {
 }
 
 /// `GET /version`.
-pub async fn version() -> impl IntoResponse {
-    (JSON, format!("{{\"etcdserver\":\"{VERSION}\",\"etcdcluster\":\"{CLUSTER_VERSION}\"}}"))
+pub async fn version(State(port): State<Arc<Port>>) -> impl IntoResponse {
+    let versions = &port.node.config.versions;
+    (JSON, format!("{{\"etcdserver\":\"{}\",\"etcdcluster\":\"{}.0\"}}", versions.etcd, versions.etcd_cluster()))
 }
 
 /// Whether a read succeeds, or fails only for lack of credentials.

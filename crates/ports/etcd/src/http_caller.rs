@@ -45,6 +45,7 @@ impl HttpCaller {
             if txn.encoded_len() > call.api.node.config.etcd.max_request_bytes {
                 return Err(of(etcd::Error::RequestTooLarge));
             }
+            state::coordination::check_ops(&txn, call.api.node.config.etcd.max_txn_ops).map_err(of)?;
             call.ask(Coordinate::Txn(txn)).await
         };
         self.call("KV/Txn", txn, run).await

@@ -2,20 +2,23 @@
 
 use super::call::Call;
 use super::large::{self, Answer};
+use super::paging;
 use super::rpc::{Answers, Requests, from_task};
-use cluster::Consistency;
+use super::status::{not_here, of};
+use cluster::{Consistency, Feature};
 use command::Coordinate;
 use etcd::etcdserverpb::response_op::Response;
 use etcd::etcdserverpb::{
-    CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse,
-    RangeRequest, RangeResponse, RangeStreamResponse, TxnRequest, TxnResponse,
+    CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse, ImportRequest, ImportResponse,
+    PutRequest, PutResponse, RangeRequest, RangeResponse, RangeStreamResponse, TxnRequest, TxnResponse,
 };
 use etcd::mvccpb::KeyValue;
 use gateway::consistency::check_level;
 use host::tasks;
 use prost::Message as _;
-use state::coordination::is_plain_range;
+use state::coordination::{check_ops, is_plain_range, validate};
 use std::mem::take;
+use std::sync::atomic::Ordering::Relaxed;
 use tokio::sync::mpsc;
 use tokio_stream::StreamExt as _;
 use tonic::Status;
@@ -34,7 +37,23 @@ pub async fn read(
 
 pub async fn range(call: Call, request: RangeRequest) -> Result<Answer<RangeResponse>, Status> {
     let level = call.level(&request);
+    if paging::is_page(&request) {
+        // Boxed, so that ordinary calls stay small.
+        return Box::pin(page(&call, request, level)).await;
+    }
     large::ask(&call, Coordinate::Range { request, page_bytes: 0 }, level, Response::ResponseRange).await
+}
+
+async fn page(call: &Call, request: RangeRequest, level: Consistency) -> Result<Answer<RangeResponse>, Status> {
+    let work = Coordinate::Range { request: request.clone(), page_bytes: 0 };
+    let answer = match paging::next_page(call, &request, level).await {
+        Some(page) => Answer::Inline(page),
+        None => large::ask(call, work, level, Response::ResponseRange).await?,
+    };
+    if let Answer::Inline(page) = &answer {
+        call.api.counts.note(&request, page);
+    }
+    Ok(answer)
 }
 
 type Parts = mpsc::Sender<Result<RangeStreamResponse, Status>>;
@@ -97,7 +116,7 @@ async fn stream_plain(call: &Call, mut request: RangeRequest, parts: &Parts) -> 
         request = next;
         part = read(call, request.clone(), PART_BYTES, level).await?;
     }
-    // A part that reached its size and the limit together has not counted the keys after it.
+    // A part that reached the limit has not counted the keys after it.
     if part.more && part.count == part.kvs.len() as i64 {
         let revision = if request.revision > 0 { request.revision } else { header.map_or(0, |header| header.revision) };
         part.count = read(call, RangeRequest { count_only: true, revision, ..request }, 0, level).await?.count;
@@ -142,7 +161,7 @@ pub fn after(request: &RangeRequest, part: &RangeResponse) -> Option<RangeReques
 }
 
 pub async fn put(call: Call, request: PutRequest) -> Result<PutResponse, Status> {
-    call.ask(Coordinate::Put(request)).await
+    call.ask(Coordinate::Put(request)).await.inspect(|_| _ = call.api.puts.fetch_add(1, Relaxed))
 }
 
 pub async fn delete_range(call: Call, request: DeleteRangeRequest) -> Result<Answer<DeleteRangeResponse>, Status> {
@@ -150,8 +169,31 @@ pub async fn delete_range(call: Call, request: DeleteRangeRequest) -> Result<Ans
 }
 
 pub async fn txn(call: Call, request: TxnRequest) -> Result<Answer<TxnResponse>, Status> {
-    let level = call.txn_level(&request);
-    large::ask(&call, Coordinate::Txn(request), level, Response::ResponseTxn).await
+    let (level, config) = (call.txn_level(&request), &call.api.node.config);
+    // The shard's own limit may be higher, for the layers.
+    if check_ops(&request, config.etcd.max_txn_ops).is_err() {
+        validate(&Coordinate::Txn(request.clone()), &config.coordination_limits()).map_err(of)?;
+    }
+    let answer = large::ask(&call, Coordinate::Txn(request), level, Response::ResponseTxn).await?;
+    if let Answer::Inline(answer) = &answer {
+        call.api.puts.fetch_add(count_puts(answer), Relaxed);
+    }
+    Ok(answer)
+}
+
+fn count_puts(answer: &TxnResponse) -> u64 {
+    let count = |response: &Response| match response {
+        Response::ResponseTxn(nested) => count_puts(nested),
+        other => matches!(other, Response::ResponsePut(_)).into(),
+    };
+    answer.responses.iter().filter_map(|op| op.response.as_ref()).map(count).sum()
+}
+
+pub async fn import(call: Call, request: ImportRequest) -> Result<ImportResponse, Status> {
+    if !call.api.node.shared.table().map.cluster_version.allows(Feature::OrderedImports) {
+        return Err(not_here("an import keeps revisions only after `polder cluster upgrade` has finished"));
+    }
+    call.ask(Coordinate::Import(Box::new(request))).await
 }
 
 pub async fn compact(call: Call, request: CompactionRequest) -> Result<CompactionResponse, Status> {

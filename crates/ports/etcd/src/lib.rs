@@ -31,6 +31,7 @@ mod http;
 mod http_caller;
 mod intake;
 mod json;
+mod key_count;
 mod kv;
 mod large;
 mod lease;
@@ -40,6 +41,7 @@ mod login;
 mod maintenance;
 mod meter;
 mod metrics;
+mod paging;
 mod port;
 mod queue;
 mod rpc;
@@ -65,11 +67,6 @@ use port::Port;
 use rpc::{Methods, Routes};
 use std::sync::Arc;
 use tokio::sync::watch::Receiver;
-
-/// The version of etcd whose API this is. Clients turn features on by it.
-const VERSION: &str = "3.5.13";
-/// The cluster version that etcd reports with that release.
-const CLUSTER_VERSION: &str = "3.5.0";
 
 /// The etcd API of a node, which all its ports with that protocol share.
 #[derive(Clone)]
@@ -120,6 +117,7 @@ fn methods(methods: Methods) -> Methods {
         .unary("etcdserverpb.KV/DeleteRange", &["kv/deleterange"], Write, kv::delete_range)
         .unary("etcdserverpb.KV/Txn", &["kv/txn"], Data, kv::txn)
         .unary("etcdserverpb.KV/Compact", &["kv/compaction"], Write, kv::compact)
+        .unary("polder.Import/Write", &["polder/import"], Write, kv::import)
         .stream("etcdserverpb.Watch/Watch", &["watch"], Data, watch::watch)
         .unary("etcdserverpb.Lease/LeaseGrant", &["lease/grant"], Write, lease::grant)
         .unary("etcdserverpb.Lease/LeaseRevoke", &["lease/revoke", "kv/lease/revoke"], Write, lease::revoke)

@@ -1,8 +1,8 @@
 //! etcd's Maintenance service: status, alarms, hashes and leadership transfer.
 
 use super::call::{Call, decode};
+use super::kv;
 use super::status::{internal, not_here, of};
-use super::{VERSION, kv};
 use cluster::{Consistency, Eligibility};
 use command::{Coordinate, Right};
 use etcd::Error;
@@ -28,7 +28,9 @@ pub async fn status(call: Call, _: StatusRequest) -> Result<StatusResponse, Stat
     errors.extend(leader.is_none().then(|| Error::NoLeader.text().to_owned()));
     errors.extend(alarms(&call, &size).iter().map(|alarm| format!("memberID:{} alarm:NOSPACE ", alarm.member_id)));
     Ok(StatusResponse {
-        version: VERSION.to_owned(),
+        version: call.api.node.config.versions.etcd.clone(),
+        storage_version: format!("{}.0", call.api.node.config.versions.etcd_cluster()),
+        downgrade_info: Some(DowngradeInfo::default()),
         leader: leader.map_or(0, |l| l.0),
         raft_index: shard.committed(),
         raft_term: shard.term(),

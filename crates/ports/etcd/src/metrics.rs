@@ -6,9 +6,9 @@
 use super::call::{Api, Head};
 use super::consistency::Client;
 use super::http::About;
-use super::json;
 use super::port::Port;
 use super::status::of;
+use super::{json, key_count};
 use axum::http::{Extensions, HeaderMap, header};
 use axum::response::{IntoResponse, Response};
 use cluster::{Consistency, DEFAULT_KEYSPACE};
@@ -34,7 +34,7 @@ pub async fn metrics(About(api): About, extensions: Extensions, headers: HeaderM
         return json::refusal(&status);
     }
     let mut metrics = Registry::default();
-    size(&api.ask(Coordinate::Status, Consistency::Eventual).await.unwrap_or_default(), &mut metrics);
+    size(&api, &api.ask(Coordinate::Status, Consistency::Eventual).await.unwrap_or_default(), &mut metrics).await;
     keyspace(&api, &mut metrics);
     node(&api.node, &mut metrics);
     api.port.meter.collect(&mut metrics);
@@ -57,7 +57,7 @@ impl Collector for Port {
                 if let Ok(Ok(status)) =
                     tokio::time::timeout(SIZE_TIMEOUT, api.ask(Coordinate::Status, Consistency::Eventual)).await
                 {
-                    size(&status, metrics);
+                    size(&api, &status, metrics).await;
                 }
                 keyspace(&api, metrics);
             }
@@ -67,7 +67,16 @@ impl Collector for Port {
     }
 }
 
-fn size(status: &StatusResponse, metrics: &mut Registry) {
+async fn size(api: &Arc<Api>, status: &StatusResponse, metrics: &mut Registry) {
+    let revision = status.header.as_ref().map_or(0, |header| header.revision);
+    metrics.gauge(
+        "etcd_debugging_mvcc_current_revision",
+        "The revision of this node's replica.",
+        revision.unsigned_abs(),
+    );
+    if let Some(keys) = key_count::recent(api, revision).await {
+        metrics.gauge("etcd_debugging_mvcc_keys_total", "Keys, as they were last counted.", keys);
+    }
     let [total, in_use] = [status.db_size, status.db_size_in_use].map(|bytes| u64::try_from(bytes).unwrap_or(0));
     metrics.gauge("etcd_mvcc_db_total_size_in_bytes", "Bytes of keys, values and history.", total);
     metrics.gauge("etcd_mvcc_db_total_size_in_use_in_bytes", "Bytes of keys, values and history in use.", in_use);
@@ -88,6 +97,7 @@ fn keyspace(api: &Api, metrics: &mut Registry) {
     let pending = shard.map_or(0, |s| s.log_end().index.saturating_sub(committed));
     metrics.gauge("etcd_server_proposals_pending", "Entries in the log that are not committed.", pending);
     metrics.counter("etcd_server_proposals_failed_total", "Writes sent to this node that failed.", failed);
+    metrics.counter("etcd_mvcc_put_total", "Keys that clients of this node have put.", api.puts.load(Relaxed));
     metrics.gauge("etcd_server_quota_backend_bytes", "The size at which writes are refused.", api.quota_bytes());
     metrics.gauge("etcd_debugging_mvcc_watcher_total", "Watchers.", watchers);
     metrics.gauge("etcd_debugging_mvcc_slow_watcher_total", "Watchers that are catching up.", slow);
@@ -95,6 +105,13 @@ fn keyspace(api: &Api, metrics: &mut Registry) {
 
 /// Metrics that all etcd namespaces of the node share.
 fn node(node: &Node, metrics: &mut Registry) {
+    let (versions, id) = (&node.config.versions, format!("{:x}", node.id.0));
+    metrics
+        .gauges("etcd_server_version", "The reported release of etcd.")
+        .set(&[("server_version", &versions.etcd)], true);
+    let cluster = [("cluster_version", versions.etcd_cluster())];
+    metrics.gauges("etcd_cluster_version", "The reported cluster version of etcd.").set(&cluster, true);
+    metrics.gauges("etcd_server_id", "This node's member ID.").set(&[("server_id", &id)], true);
     metrics.gauge("process_resident_memory_bytes", "Resident memory.", node.gateway.usage().resident);
     metrics.histogram("etcd_disk_wal_fsync_duration_seconds", "Fsyncs of the logs.", &node.meters.sync_times);
     metrics.histogram("etcd_disk_backend_commit_duration_seconds", "Flushes to the engine.", &node.meters.flush_times);

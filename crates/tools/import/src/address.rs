@@ -36,6 +36,9 @@ pub enum InvalidAddress {
     /// Not a URL of Consul.
     #[error("{0} is not the address of a Consul agent; write consul[s]://[token@]host[:port]")]
     Consul(String),
+    /// Not a URL of etcd.
+    #[error("{0} is not the address of an etcd member; write etcd[s]://[user:password@]host[:port]")]
+    Etcd(String),
 }
 
 impl Address {

@@ -99,6 +99,11 @@ impl Control {
         self.follows.store(true, Relaxed);
     }
 
+    /// Whether the target has caught up with a source that is or was followed.
+    pub(crate) fn has_begun_to_follow(&self) -> bool {
+        lock(&self.lag).is_some()
+    }
+
     pub(crate) fn follows(&self) -> bool {
         self.follows.load(Relaxed)
     }

@@ -1,4 +1,5 @@
-//! Imports data from Redis or Valkey (a live server, an RDB file or an append-only file), from a snapshot of etcd, and from [`consul`].
+//! Imports data from Redis or Valkey (a live server, an RDB file or an append-only file), from etcd (a snapshot or a live server),
+//! and from [`consul`].
 //!
 //! ```text
 //!   dump.rdb ─ file::Reader ─┐                                   ┌─ lane ─ Target ─▶ RESTORE, or a transaction for each part
@@ -6,7 +7,8 @@
 //!   redis:// ─ Origin ───────┤                                   └─ lane ─ Target
 //!   AOF ─ replay ─ Origin ───┘
 //!
-//!   snapshot.db ─ bolt::Reader ─▶ the latest of each key ─▶ lane ─ database::Client ─▶ a transaction for many keys
+//!   snapshot.db ─ bolt::Reader ─┬─▶ changes with their revisions ─▶ database::History ─▶ an import request for many
+//!   etcd:// ─ list, then watch ─┘
 //! ```
 //!
 //! Invariants: the importer is an ordinary client of Polder; sources are untrusted, and memory is bounded whatever they hold; a key
@@ -53,6 +55,7 @@ mod tests;
 
 pub use address::{Address, InvalidAddress};
 pub use control::{Control, Progress};
+pub use database::live as etcd_server;
 pub use item::{Content, Item};
 pub use live::copy;
 pub use load::load;
@@ -114,7 +117,7 @@ pub enum Error {
     #[error("it is damaged: a record is not in etcd's format")]
     Record,
     /// The target is in use.
-    #[error("the target namespace holds keys; --replace lets those of the file replace them")]
+    #[error("the target namespace holds keys; --replace lets those of the source replace them")]
     KeysThere,
     /// The target is in use.
     #[error("the target holds keys (database {0}); --replace lets those of the source replace them")]

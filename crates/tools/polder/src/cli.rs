@@ -159,7 +159,7 @@ pub enum Command {
     LogLevel(LogLevelArgs),
     /// Collect diagnostics for a bug report
     Debug(GroupArgs<DebugCommand>),
-    /// Import from a live Redis or Valkey, RDB or AOF files, an etcd snapshot, or Consul
+    /// Import from a live Redis or Valkey, RDB or AOF files, a live etcd or its snapshot, or Consul
     Import(ImportArgs),
     /// Restore a backup into a running cluster, or keep a standby
     #[command(hide = true, long_about = restore::ABOUT)]
@@ -295,12 +295,12 @@ pub const IMPORT_TARGET_DEFAULT: &str = "127.0.0.1";
 #[derive(Args, Debug)]
 pub struct ImportArgs {
     /// redis://user:password@host:port/db, of which only the host is needed, or rediss:// for TLS; or the path of an RDB file, an AOF, an appendonlydir
-    /// or an etcd snapshot, which may be packed with gzip or tar; or - for standard input; or consul://token@host:port, consuls:// for
-    /// TLS, or a folder of Consul's service files
+    /// or an etcd snapshot, which may be packed with gzip or tar; or - for standard input; or etcd://user:password@host:port, or
+    /// consul://token@host:port, with etcds:// and consuls:// for TLS; or a folder of Consul's service files
     #[arg(value_name = "SOURCE")]
     pub source: String,
     /// Nodes of the cluster, as host:port or URL, separated by commas; one is enough. For a snapshot of an etcd: with their etcd
-    /// port. The port is 6379 by default, and from Consul 8500
+    /// port. The port is 6379 by default, from a live etcd 2379, and from Consul 8500
     #[arg(long, value_name = "ADDR", value_delimiter = ',', default_value = IMPORT_TARGET_DEFAULT)]
     pub to: Vec<String>,
     /// The namespace to import into; without it, the one that the port and the login select

@@ -12,7 +12,7 @@ use crate::namespace::check_namespace_flag;
 use crate::profile;
 use crate::progress::{DRAW_INTERVAL, LINE_INTERVAL};
 use ::import::file::FileError;
-use ::import::{Address, Control, Error, Options, Progress, STANDARD_INPUT};
+use ::import::{Address, Control, Error, Options, Progress, STANDARD_INPUT, etcd_server};
 use indicatif::{HumanCount, ProgressBar, ProgressStyle};
 use std::io::IsTerminal;
 use std::net::{SocketAddr, ToSocketAddrs};
@@ -31,7 +31,8 @@ pub fn run(args: &ImportArgs) -> Result<ExitCode, Failure> {
     if let Some(source) = consul::source(args)? {
         return consul::run(args, source);
     }
-    let (source, mut target) = (source(args)?, target(args, REDIS_PORT)?);
+    let is_etcd = etcd_server::parse_url(&args.source).is_some();
+    let (source, mut target) = (source(args)?, target(args, if is_etcd { etcd_server::PORT } else { REDIS_PORT })?);
     if let Some(namespace) = &args.namespace {
         check_namespace_flag(Some(namespace))?;
         target = target.iter().map(|node| node.in_namespace(namespace)).collect();
@@ -58,6 +59,7 @@ pub fn run(args: &ImportArgs) -> Result<ExitCode, Failure> {
     let control = Arc::new(Control::new(args.rate));
     let (worker, path) = (control.clone(), args.source.clone());
     let import = move || match source {
+        Some(address) if is_etcd => etcd_server::copy(&address, &options, &worker),
         Some(address) => ::import::copy(&address, &options, &worker),
         None => ::import::load(Path::new(&path), &options, &worker),
     };
@@ -115,7 +117,10 @@ fn secure(mut address: Address, settings: &ConnectionSettings) -> Result<Address
 /// The address of the source, or `None` if it is a file or a pipe.
 fn live_source(args: &ImportArgs) -> Result<Option<Address>, String> {
     match args.source.as_str() {
-        url if url.contains("://") => Address::parse(url).map(Some).map_err(|error| error.to_string()),
+        url if url.contains("://") => etcd_server::parse_url(url)
+            .unwrap_or_else(|| Address::parse(url))
+            .map(Some)
+            .map_err(|error| error.to_string()),
         STANDARD_INPUT if std::io::stdin().is_terminal() => {
             Err("standard input is a terminal; pipe a file into it".to_owned())
         }
@@ -123,7 +128,9 @@ fn live_source(args: &ImportArgs) -> Result<Option<Address>, String> {
         path => {
             let without_login =
                 path.rsplit_once('@').filter(|(login, _)| login.contains(':')).map_or(path, |(_, rest)| rest);
-            Err(format!("{without_login}: there is no such file; a live server is written redis://host:port"))
+            Err(format!(
+                "{without_login}: there is no such file; a live server is written redis://host:port, etcd://host:port or consul://host:port"
+            ))
         }
     }
 }

@@ -112,6 +112,8 @@ impl Feature {
     pub const SharedMessages: Feature = Feature::Version26;
     /// Sites refuse conditions in scripts. An earlier release would drop the setting.
     pub const ScriptConditions: Feature = Feature::Version26;
+    /// Imports into etcd namespaces that keep their revisions.
+    pub const OrderedImports: Feature = Feature::Version26;
     /// Merges of the shards of a site.
     pub const SiteMerges: Feature = Feature::Version26;
     /// Join tokens that replace a member.

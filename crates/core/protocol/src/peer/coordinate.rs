@@ -27,6 +27,7 @@ const PAGE: u8 = 17;
 const BOUNDED_EVENTS: u8 = 18;
 const GRANTED: u8 = 19;
 const OVER_QUOTA: u8 = 20;
+const IMPORT: u8 = 21;
 
 impl Wire for Coordinate {
     fn put(&self, out: &mut Vec<u8>) {
@@ -39,6 +40,7 @@ impl Wire for Coordinate {
             Coordinate::DeleteRange(request) => put_message(DELETE_RANGE, request, out),
             Coordinate::Txn(request) => put_message(TXN, request, out),
             Coordinate::Compact(request) => put_message(COMPACT, request, out),
+            Coordinate::Import(request) => put_message(IMPORT, &**request, out),
             Coordinate::LeaseGrant(request) => put_message(LEASE_GRANT, request, out),
             Coordinate::LeaseRevoke(request) => put_message(LEASE_REVOKE, request, out),
             Coordinate::LeaseRenew(id) => {
@@ -112,6 +114,7 @@ fn read_kind(kind: u8, r: &mut Reader) -> Result<Coordinate, DecodeError> {
         DELETE_RANGE => Coordinate::DeleteRange(message(r)?),
         TXN => Coordinate::Txn(message(r)?),
         COMPACT => Coordinate::Compact(message(r)?),
+        IMPORT => Coordinate::Import(Box::new(message(r)?)),
         LEASE_GRANT => Coordinate::LeaseGrant(message(r)?),
         LEASE_REVOKE => Coordinate::LeaseRevoke(message(r)?),
         LEASE_RENEW => Coordinate::LeaseRenew(i64::read(r)?),

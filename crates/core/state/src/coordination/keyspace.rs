@@ -127,7 +127,7 @@ impl<'a> Keyspace<'a> {
         damage.map_or(Ok(()), Err)
     }
 
-    /// Merges the current keys with the deleted ones, which are both stored in key order.
+    /// Merges the current keys with those that were deleted after `revision`. Both are stored in key order.
     fn walk_past(
         &self,
         mut start: Bytes,
@@ -137,23 +137,26 @@ impl<'a> Keyspace<'a> {
     ) -> Result<(), EngineError> {
         loop {
             let mut page: BTreeMap<Bytes, Option<Bytes>> = BTreeMap::new();
-            let mut complete_until: Option<Bytes> = None;
+            let mut next: Option<Bytes> = None;
             for kind in [Kind::Current, Kind::Deleted] {
-                let mut seen = 0;
-                self.scan(kind, &start, end, &mut |record, value| {
-                    let key = Bytes::copy_from_slice(user_key(record));
-                    let record = (kind == Kind::Current).then(|| value.clone());
-                    page.entry(key.clone()).or_insert(record);
-                    seen += 1;
-                    if seen < PAGE_KEYS {
+                let (mut seen, until) = (0, next.clone());
+                self.scan(kind, &start, until.as_ref().or(end), &mut |record, value| {
+                    // The value is the revision of the key's last deletion.
+                    if kind == Kind::Deleted && value[..] <= revision.to_be_bytes()[..] {
                         return ControlFlow::Continue(());
                     }
-                    complete_until = Some(complete_until.take().map_or(key.clone(), |until| until.min(key)));
-                    ControlFlow::Break(())
+                    let key = Bytes::copy_from_slice(user_key(record));
+                    if seen == PAGE_KEYS {
+                        next = Some(key);
+                        return ControlFlow::Break(());
+                    }
+                    page.entry(key).or_insert_with(|| (kind == Kind::Current).then(|| value.clone()));
+                    seen += 1;
+                    ControlFlow::Continue(())
                 })?;
             }
             for (key, record) in &page {
-                if complete_until.as_ref().is_some_and(|until| key > until) {
+                if next.as_ref().is_some_and(|next| key >= next) {
                     break;
                 }
                 if let Some(stored) = self.held_at(key, record.as_ref(), revision)?
@@ -162,10 +165,8 @@ impl<'a> Keyspace<'a> {
                     return Ok(());
                 }
             }
-            match complete_until {
-                Some(until) => start = [&until[..], b"\0"].concat().into(),
-                None => return Ok(()),
-            }
+            let Some(next) = next else { return Ok(()) };
+            start = next;
         }
     }
 

@@ -20,7 +20,7 @@ use std::ops::ControlFlow;
 use storage::{EngineError, View};
 
 /// The maximum TTL of a lease, in seconds, as in etcd.
-const TTL_S_MAX: i64 = 9_000_000_000;
+pub(super) const TTL_S_MAX: i64 = 9_000_000_000;
 /// Bytes of effects after which the rest of a lease's keys is left to another revision: some 10,000 keys.
 pub(crate) const REVOKED_BYTES_MAX: usize = 8 << 20;
 /// Bytes of keys that are read for one revision: deleting a key writes it at least five times, so more would not fit.

@@ -21,6 +21,7 @@ mod compaction;
 mod erasure;
 mod events;
 mod hash;
+mod import;
 mod keyspace;
 mod lease;
 mod leases;
@@ -42,6 +43,7 @@ pub use hash::KeyHash;
 pub use maintenance::{Maintained, Watched};
 pub use range::{is_in_key_order, is_plain_range};
 pub use system::Document;
+pub use txn::check_ops;
 
 pub(crate) use erasure::{compact_past, delete_keys, deleted_in, oldest_changes};
 pub(crate) use leases::Leases;
@@ -149,6 +151,7 @@ fn answer(view: &dyn View, asked: &Coordinate) -> Outcome<Option<Reply>> {
         | Coordinate::DeleteRange(_)
         | Coordinate::Txn(_)
         | Coordinate::Compact(_)
+        | Coordinate::Import(_)
         | Coordinate::LeaseGrant(_)
         | Coordinate::LeaseRevoke(_)
         | Coordinate::LeaseRenew(_)
@@ -250,6 +253,7 @@ fn evaluate(ctx: &mut Ctx<'_>, limits: &Limits, asked: &Coordinate) -> Outcome {
             revise(ctx, |revision| txn::run(revision, request, &mut outline)).map(|answer| outline.reply(&answer))
         }
         Coordinate::Compact(request) => compaction::compact(ctx.staging()?, request).map(encode),
+        Coordinate::Import(request) => import::import(ctx, request, limits).map(encode),
         Coordinate::LeaseGrant(request) => lease::grant(ctx, request, limits).map(encode),
         Coordinate::LeaseRevoke(request) => lease::revoke(ctx, request.id).map(encode),
         Coordinate::LeaseRenew(id) => lease::renew(ctx, *id).map(encode),

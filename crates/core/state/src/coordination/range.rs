@@ -38,8 +38,8 @@ pub(crate) fn check(request: &RangeRequest) -> Result<(), Error> {
     if known { Ok(()) } else { Err(Error::InvalidSortOption) }
 }
 
-/// Answers a request. With `page_bytes`, the response ends after about that many bytes with `more` set, and counts only
-/// the keys visited. Without it, the response is complete, or `outline` defers its keys.
+/// Answers a request. With `page_bytes`, the response ends after about that many bytes or at its limit, with `more` set, and
+/// counts only the keys visited. Without it, the response is complete, or `outline` defers its keys.
 pub(crate) fn range(
     space: &Keyspace<'_>,
     request: &RangeRequest,
@@ -58,7 +58,7 @@ pub(crate) fn range(
     let mut next = Some((scanned, Span::new(&request.key, &request.range_end)));
     while let Some((space, span)) = next.take() {
         space.walk(&span, revision, &mut |key, stored| {
-            if paged && found.bytes >= page_bytes {
+            if paged && (found.bytes >= page_bytes || (found.is_full() && !is_filtered(request))) {
                 more = true;
                 return ControlFlow::Break(());
             }

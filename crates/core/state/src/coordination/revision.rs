@@ -85,11 +85,39 @@ impl<'t, 'a> Revision<'t, 'a> {
             lease,
             value,
         };
+        self.put_version(key, stored, before);
+    }
+
+    /// Like `put`, for a version of this revision that another store has numbered.
+    pub(crate) fn put_version(&mut self, key: &Bytes, stored: Stored, before: Option<&Present>) {
+        debug_assert_eq!(stored.modified, self.number(), "a version belongs to the revision that writes it");
         let (replaced, freed) = before.map_or((0, 0), |before| self.retire(key, before));
         Change { key: key.clone(), deleted: false, replaced, freed }.encode(&mut self.changes);
-        self.attach(key, old.map_or(0, |old| old.lease), lease);
+        self.attach(key, before.map_or(0, |before| before.head.lease), stored.lease);
+        self.store_version(key, &stored);
+    }
+
+    /// Replaces or deletes a key's version without any history. The keyspace must have none.
+    pub(crate) fn overwrite(&mut self, key: &[u8], stored: Option<Stored>) -> Result<(), EngineError> {
+        assert_eq!(self.head.collected, self.head.revision, "no history names a version that is overwritten");
+        let before = self.present(key)?;
+        if let Some(Present { record, head, outside }) = &before {
+            let at = former_key(key, head.modified);
+            let freed = size(&current_key(key), record) + outside.map_or(0, |bytes| size(&at, &head.encode()) + bytes);
+            self.head.bytes = self.head.bytes.saturating_sub(freed);
+            outside.iter().for_each(|_| self.staging.delete(at.clone()));
+        }
+        self.attach(key, before.map_or(0, |before| before.head.lease), stored.as_ref().map_or(0, |new| new.lease));
+        match stored {
+            Some(stored) => self.store_version(key, &stored),
+            None => self.staging.delete(current_key(key)),
+        }
+        Ok(())
+    }
+
+    fn store_version(&mut self, key: &[u8], stored: &Stored) {
         if stored.value.len() > INLINE_BYTES_MAX {
-            self.store(former_key(key, number), stored.encode());
+            self.store(former_key(key, stored.modified), stored.encode());
             self.store(current_key(key), stored.encode_outside());
         } else {
             self.store(current_key(key), stored.encode());
@@ -151,15 +179,25 @@ impl<'t, 'a> Revision<'t, 'a> {
     }
 
     /// Writes the revision if it has changes, and returns the keyspace's revision.
-    pub(crate) fn commit(mut self) -> i64 {
+    pub(crate) fn commit(self) -> i64 {
         let reached = self.reached();
         if !self.changes.is_empty() {
-            let changes = Bytes::from(std::mem::take(&mut self.changes));
-            self.store(Bytes::copy_from_slice(&revision_key(reached)), changes);
-            self.head.revision = reached;
-            self.staging.put(Bytes::from_static(&HEAD_KEY), self.head.encode());
+            self.commit_always();
         }
         reached
+    }
+
+    /// Writes the revision, even without changes.
+    pub(crate) fn commit_always(mut self) {
+        let changes = Bytes::from(std::mem::take(&mut self.changes));
+        self.head.revision = self.number();
+        self.store(Bytes::copy_from_slice(&revision_key(self.head.revision)), changes);
+        self.commit_head();
+    }
+
+    /// Writes the size after `overwrite`, and no revision.
+    pub(crate) fn commit_head(self) {
+        self.staging.put(Bytes::from_static(&HEAD_KEY), self.head.encode());
     }
 }
 

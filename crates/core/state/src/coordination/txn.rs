@@ -30,8 +30,11 @@ pub(crate) fn check(request: &TxnRequest, limits: &Limits) -> Result<(), Error> 
     Ok(())
 }
 
-/// A nested transaction may use the remainder of the enclosing one's limit.
-fn check_ops(request: &TxnRequest, allowed: usize) -> Result<(), Error> {
+/// Checks the number and the form of a transaction's operations. A nested one may use the remainder of the enclosing one's limit.
+///
+/// # Errors
+/// etcd's.
+pub fn check_ops(request: &TxnRequest, allowed: usize) -> Result<(), Error> {
     let most = request.compare.len().max(request.success.len()).max(request.failure.len());
     let left = allowed.checked_sub(most).ok_or(Error::TooManyOps)?;
     if request.compare.iter().any(|compare| compare.key.is_empty()) {

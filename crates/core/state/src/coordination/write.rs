@@ -16,7 +16,7 @@ use storage::EngineError;
 
 /// The limit on one request's effects, in bytes: with its last change they fit one log entry. A deleted key appears in
 /// four records, and `etcdctl check perf` deletes 60,000 long keys at once.
-const REVISION_BYTES_MAX: usize = 96 << 20;
+pub(super) const REVISION_BYTES_MAX: usize = 96 << 20;
 
 /// Validates a put, independently of the stored state.
 pub(crate) fn check_put(request: &PutRequest) -> Result<(), Error> {

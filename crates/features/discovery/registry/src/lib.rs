@@ -36,7 +36,7 @@ pub use keys::{CheckKey, InstanceKey};
 pub use layer::{Consistency, Permissions};
 pub use locks::{SESSION_TTL_MAX, SESSION_TTL_MIN};
 pub use membership::{Member, OWN_SERVICE, OWN_SERVICE_CONSUL};
-pub use model::{Check, Endpoint, Header, Health, LockSession, Node, Probe, ProbeKind, Service, Status};
+pub use model::{Check, Endpoint, Header, Health, LockSession, NamedPort, Node, Probe, ProbeKind, Service, Status};
 pub use query::Indexed;
 pub use resolve::Origin;
 pub use validate::OUTPUT_BYTES_MAX;

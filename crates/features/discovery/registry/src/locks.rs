@@ -20,7 +20,7 @@ pub const SESSION_TTL_MIN: Duration = Duration::from_secs(10);
 pub const SESSION_TTL_MAX: Duration = Duration::from_secs(24 * 3600);
 const LOCK_DELAY_MAX: Duration = Duration::from_secs(60);
 /// Consul ends a session only after twice its TTL, and Patroni halves its TTL for that reason.
-const TTL_FACTOR: u32 = 2;
+pub(crate) const TTL_FACTOR: u32 = 2;
 const SESSION_BYTES_MAX: usize = 8 << 10;
 
 fn uuid(random: &[u8]) -> String {
@@ -40,20 +40,25 @@ pub(crate) fn failed_check(view: &View, session: &LockSession) -> Option<String>
     })
 }
 
+pub(crate) fn validate_session(session: &LockSession) -> Result<(), Error> {
+    validate::name("node name", &session.node)?;
+    validate::size("session", session, SESSION_BYTES_MAX)?;
+    let ttl = Duration::from_millis(session.ttl_ms);
+    if !ttl.is_zero() && !(SESSION_TTL_MIN..=SESSION_TTL_MAX).contains(&ttl) {
+        return Err(Error::Refused(format!("Invalid Session TTL '{}', must be between [10s=24h0m0s]", ttl.as_nanos())));
+    }
+    Ok(())
+}
+
 impl Registry {
     /// Creates a lock session, and returns its ID.
     ///
     /// # Errors
     /// Its TTL is out of range, a check is missing or critical, it is not permitted, or the namespace fails.
     pub async fn create_session(&self, permissions: &Permissions, mut session: LockSession) -> Result<String, Error> {
-        validate::name("node name", &session.node)?;
-        validate::size("session", &session, SESSION_BYTES_MAX)?;
         require_write(permissions, keys::session_resource(&session.node))?;
+        validate_session(&session)?;
         let ttl = Duration::from_millis(session.ttl_ms);
-        if !ttl.is_zero() && !(SESSION_TTL_MIN..=SESSION_TTL_MAX).contains(&ttl) {
-            let nanos = ttl.as_nanos();
-            return Err(Error::Refused(format!("Invalid Session TTL '{nanos}', must be between [10s=24h0m0s]")));
-        }
         let is_bound = session.checks().next().is_some();
         self.sync(if is_bound { Consistency::Linearizable } else { Consistency::Eventual }).await?;
         {
@@ -105,6 +110,20 @@ impl Registry {
             Some((session, lease)) => self.end_session(&session, lease).await,
             None => Ok(()),
         }
+    }
+
+    /// Ends the sessions of a node.
+    pub(crate) async fn end_sessions_of(&self, node: &str) -> Result<(), Error> {
+        self.sync(Consistency::Linearizable).await?;
+        let sessions = {
+            let view = self.view();
+            let own = view.session_entries().values().filter(|entry| entry.session.node == node);
+            Vec::from_iter(own.map(|entry| (entry.session.value.clone(), entry.lease)))
+        };
+        for (session, lease) in sessions {
+            self.end_session(&session, lease).await?;
+        }
+        Ok(())
     }
 
     /// Ends a session. Several nodes may do that at once.

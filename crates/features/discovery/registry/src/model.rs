@@ -107,6 +107,23 @@ pub struct Service {
     /// The client that registered it through the agent API: its address, or `consul-agent@NODE`. The registry sets it.
     #[prost(string, tag = "11")]
     pub registered_from: String,
+    /// The ports of an instance that has several. `port` is the default among them.
+    #[prost(message, repeated, tag = "12")]
+    pub ports: Vec<NamedPort>,
+}
+
+/// One of an instance's ports.
+#[derive(Clone, PartialEq, Message)]
+pub struct NamedPort {
+    /// Unique within the instance.
+    #[prost(string, tag = "1")]
+    pub name: String,
+    /// At most 65,535.
+    #[prost(uint32, tag = "2")]
+    pub port: u32,
+    /// Whether it is the one for clients that name none.
+    #[prost(bool, tag = "3")]
+    pub is_default: bool,
 }
 
 impl Service {

@@ -13,6 +13,7 @@ use crate::keys::{self, CheckKey, InstanceKey};
 use crate::model::{Node, Probe, ProbeKind, Service};
 use crate::view::{InstanceRef, NodeEntry, View};
 use layer::Permissions;
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 /// The names of hosts that an ambiguity lists.
@@ -138,15 +139,27 @@ impl Origin {
                 == (&service.name, service.port, self.host_of(&service.address))
     }
 
+    /// The nodes on which the caller may own something, by name.
+    pub fn nodes<'v>(&'v self, view: &'v View) -> impl Iterator<Item = &'v NodeEntry> {
+        let (own, may_claim) = (view.node(&self.node_name()), self.node.is_none());
+        let elsewhere = may_claim.then(|| view.nodes_at(&self.host).chain(view.nodes_used_by(self.registrant())));
+        let names =
+            BTreeSet::from_iter(elsewhere.into_iter().flatten().chain(own.map(|entry| entry.node.name.as_str())));
+        names.into_iter().filter_map(|name| view.node(name))
+    }
+
     /// The nodes with the caller's address that an import or the catalog API has registered.
     pub(crate) fn other_nodes<'v>(&'v self, view: &'v View) -> impl Iterator<Item = &'v NodeEntry> {
         let own = self.node_name();
-        view.nodes().filter(move |entry| entry.node.name != own && self.claim_elsewhere(entry, "").is_some())
+        self.nodes(view).filter(move |entry| entry.node.name != own && self.claim_elsewhere(entry, "").is_some())
     }
 
     /// Points a remote caller's probe of `localhost` at `host`. Members would otherwise probe themselves.
     pub fn redirect(&self, probe: &mut Probe, host: &str) {
         if is_loopback(&self.host) {
+            if probe.kind() != ProbeKind::Http && probe.target.starts_with(':') {
+                probe.target.insert_str(0, "localhost");
+            }
             return;
         }
         let (scheme, rest) = match probe.target.split_once("://") {
@@ -280,7 +293,7 @@ mod tests {
             (ProbeKind::Grpc, "127.0.0.1:50051/shop", "192.0.2.1", "192.0.2.1:50051/shop"),
         ] {
             assert_eq!(target("192.0.2.1", kind, given, host), expected);
-            assert_eq!(target("127.0.0.1", kind, given, host), given);
+            assert_eq!(target("127.0.0.1", kind, given, host), if given == ":5432" { "localhost:5432" } else { given });
         }
     }
 }

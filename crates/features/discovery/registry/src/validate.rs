@@ -128,6 +128,7 @@ pub(crate) fn service(service: &mut Service) -> Result<(), Error> {
     name("service ID", &service.id)?;
     address("service", &mut service.address)?;
     meta("Service", &service.meta)?;
+    named_ports(service)?;
     if service.port > PORT_MAX || service.tagged_addresses.values().any(|tagged| tagged.port > PORT_MAX) {
         return invalid(format!("Invalid port: the highest is {PORT_MAX}"));
     }
@@ -141,6 +142,19 @@ pub(crate) fn service(service: &mut Service) -> Result<(), Error> {
         return invalid(format!("Invalid tags: the limit is {TAGS_MAX}"));
     }
     size("service", service, RECORD_BYTES_MAX)
+}
+
+fn named_ports(service: &mut Service) -> Result<(), Error> {
+    let mut names = std::collections::BTreeSet::new();
+    if !service.ports.iter().all(|port| !port.name.trim().is_empty() && port.port != 0 && names.insert(&port.name)) {
+        return invalid("Invalid Ports: each needs a port, and a name of its own");
+    }
+    match Vec::from_iter(service.ports.iter().filter(|port| port.is_default))[..] {
+        [] if service.ports.is_empty() => {}
+        [default] if [0, default.port].contains(&service.port) => service.port = default.port,
+        _ => return invalid("Invalid Ports: exactly one must be the default, and Port must be left out"),
+    }
+    Ok(())
 }
 
 pub(crate) fn health(health: &mut Health) {

@@ -3,9 +3,9 @@
 use crate::error::quoted;
 use crate::fields::Fields;
 use crate::records::SessionRecord;
-use crate::{Endpoint, Error, Query, Resource, Response, Route, definitions, kv};
+use crate::{Endpoint, Error, Query, Resource, Response, Route, definitions, import, kv};
 use bytes::Bytes;
-use registry::kv::Operation;
+use registry::kv::{Import, Operation};
 use registry::{
     CatalogEntry, Check, CheckKey, Consistency, Health, InstanceKey, LockSession, Origin, Permissions, Probe,
     Registration, Registry, Status, View, keys,
@@ -56,6 +56,7 @@ enum Action {
     CreateSession(LockSession),
     RenewSession,
     DestroySession,
+    Import(Import),
 }
 
 impl<'r> WriteRequest<'r> {
@@ -84,6 +85,8 @@ impl<'r> WriteRequest<'r> {
             }
             CatalogRegister => self.catalog_entry()?,
             CatalogDeregister => self.catalog_removal().await?,
+            ForceLeave => Action::DeregisterNode(route.name.clone()),
+            Endpoint::Import => Action::Import(import::parse(self.fields()?, self.value_bytes_max)?),
             SessionCreate => {
                 let fields = if self.body.trim_ascii().is_empty() { Fields::default() } else { self.fields()? };
                 Action::CreateSession(definitions::session(fields, origin.node_name())?)
@@ -220,6 +223,10 @@ impl Change<'_> {
         let names = match &self.action {
             Action::Kv(operation) => return vec![kv::resource(operation)],
             Action::Txn(operations) => return operations.iter().map(kv::resource).collect(),
+            Action::Import(_) => {
+                let all = |prefix| Resource { is_write: true, ..Resource::read_all(prefix) };
+                return vec![all(keys::KV), all(keys::SESSION_RESOURCES)];
+            }
             Action::Register(registration) => vec![keys::service_resource(&registration.service.name)],
             Action::RegisterCheck(None, _) | Action::NodeMaintenance(_) => {
                 vec![keys::node_resource(&origin.node_name())]
@@ -265,6 +272,7 @@ impl Change<'_> {
             Action::Maintenance(key, reason) => registry.set_maintenance(permissions, &key, reason.as_deref()).await?,
             Action::NodeMaintenance(why) => registry.set_own_maintenance(permissions, origin, why.as_deref()).await?,
             Action::DestroySession => registry.destroy_session(permissions, &route.name).await?,
+            Action::Import(part) => return Ok(import::response(&registry.import(permissions, part).await?)),
             Action::Kv(operation) => {
                 return Ok(Response::json(&registry.kv_write(permissions, operation).await?, is_pretty));
             }

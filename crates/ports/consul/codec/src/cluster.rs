@@ -1,11 +1,9 @@
-//! The endpoints that describe the servers: `/status`, `/operator/raft`, `/agent/self` and `/agent/members`.
+//! The endpoints that describe the servers: `/status`, `/operator/raft`, `/agent/self`, `/agent/version` and `/agent/members`.
 
 use crate::{Endpoint, Query, Response};
 use registry::{Member, Origin};
 use serde_json::{Value, json};
 
-/// The release of Consul whose API this is. Clients choose features by it.
-const API_VERSION: &str = "1.22.0";
 /// Serf's numbers for a member's state.
 const ALIVE: u8 = 1;
 const FAILED: u8 = 4;
@@ -32,6 +30,8 @@ pub struct Cluster<'a> {
     pub datacenter: &'a str,
     /// Polder's version.
     pub version: &'a str,
+    /// The release of Consul that it reports.
+    pub api_version: &'a str,
     /// The node that answers.
     pub own_id: u64,
     /// The namespace's leader, if one is known.
@@ -59,7 +59,13 @@ impl Cluster<'_> {
         use Endpoint::*;
         matches!(
             endpoint,
-            StatusLeader | StatusPeers | RaftConfiguration | AgentSelf | AgentMembers | CatalogDatacenters
+            StatusLeader
+                | StatusPeers
+                | RaftConfiguration
+                | AgentSelf
+                | AgentVersion
+                | AgentMembers
+                | CatalogDatacenters
         )
     }
 
@@ -75,6 +81,10 @@ impl Cluster<'_> {
             }
             Endpoint::AgentMembers => self.servers.iter().map(|server| self.member(server)).collect(),
             Endpoint::AgentSelf => self.agent(origin),
+            Endpoint::AgentVersion => {
+                let sha = format!("polder-{}", self.version);
+                json!({ "SHA": sha, "BuildDate": "1970-01-01T00:00:00Z", "HumanVersion": self.api_version, "FIPS": "" })
+            }
             Endpoint::CatalogDatacenters => json!([self.datacenter]),
             other => unreachable!("{other:?} does not describe the cluster"),
         };
@@ -102,7 +112,7 @@ impl Cluster<'_> {
             "Addr": server.host,
             "Port": server.port,
             "Tags": {
-                "build": format!("{API_VERSION}:polder"),
+                "build": format!("{}:polder", self.api_version),
                 "dc": self.datacenter,
                 "id": uuid(server.id),
                 "port": server.port.to_string(),
@@ -130,7 +140,7 @@ impl Cluster<'_> {
                 "NodeID": "",
                 "Revision": format!("polder-{}", self.version),
                 "Server": true,
-                "Version": API_VERSION,
+                "Version": self.api_version,
             },
             "DebugConfig": {},
             "Member": member,

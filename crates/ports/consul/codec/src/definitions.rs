@@ -1,10 +1,11 @@
 //! The bodies that define instances, checks, nodes and sessions. The registry validates what they mean.
 
 use crate::error::quoted;
-use crate::fields::{Fields, undecodable};
+use crate::fields::{Fields, undecodable, whole_number};
 use crate::{Error, duration};
 use registry::{
-    CatalogEntry, Check, Endpoint, Header, Health, LockSession, Node, Probe, ProbeKind, Registration, Service, Status,
+    CatalogEntry, Check, Endpoint, Header, Health, LockSession, NamedPort, Node, Probe, ProbeKind, Registration,
+    Service, Status,
 };
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -45,7 +46,8 @@ fn nested_checks(fields: &mut Fields) -> Result<impl Iterator<Item = Fields> + u
 fn service(fields: &mut Fields, name_field: &str) -> Result<Service, Error> {
     // An empty `SidecarService` asks for a sidecar with defaults.
     let mut connect = fields.object("Connect")?.unwrap_or_default();
-    if fields.discard(&["Kind", "Proxy"]) || connect.object("SidecarService")?.is_some() || !connect.is_blank() {
+    let is_typical = matches!(fields.get::<String>("Kind")?.as_str(), "" | "typical");
+    if fields.discard(&["Proxy"]) || !is_typical || connect.object("SidecarService")?.is_some() || !connect.is_blank() {
         return Err(Error::unsupported("Connect (the service mesh): remove Kind, Proxy and Connect"));
     }
     // Only the service mesh routes by locality.
@@ -61,7 +63,15 @@ fn service(fields: &mut Fields, name_field: &str) -> Result<Service, Error> {
     };
     let tagged_addresses =
         fields.map::<Value>("TaggedAddresses")?.into_iter().filter(|(_, at)| !at.is_null()).map(tagged);
+    let named_port = |mut fields: Fields| {
+        Ok(NamedPort {
+            name: fields.get("Name")?,
+            port: fields.get::<u16>("Port")?.into(),
+            is_default: fields.get("Default")?,
+        })
+    };
     Ok(Service {
+        ports: fields.objects("Ports")?.into_iter().map(named_port).collect::<Result<_, Error>>()?,
         id: fields.get("ID")?,
         name: fields.get(name_field)?,
         tags: fields.texts("Tags")?,
@@ -119,10 +129,9 @@ fn define(check: &mut Check, fields: &mut Fields) -> Result<(), Error> {
     let options = probe_options(fields)?;
     for (name, kind) in PROBE_KINDS {
         let target: String = fields.get(name)?;
-        if !target.is_empty()
-            && check.probe.replace(Box::new(Probe { kind: kind as i32, target, ..options.clone() })).is_some()
-        {
-            return Err(Error::bad_request("Invalid check: only one of HTTP, TCP and GRPC may be given"));
+        // As in Consul, the first one counts.
+        if !target.is_empty() && check.probe.is_none() {
+            check.probe = Some(Box::new(Probe { kind: kind as i32, target, ..options.clone() }));
         }
     }
     Ok(())
@@ -213,7 +222,7 @@ fn lock_delay(fields: &mut Fields) -> Result<Duration, Error> {
     let delay = match fields.optional::<Value>("LockDelay")? {
         None => Some(LOCK_DELAY_DEFAULT),
         Some(Value::String(text)) => duration::parse(&text),
-        Some(value) => value.as_u64().map(|number| match number {
+        Some(value) => whole_number(&value).map(|number| match number {
             0..LOCK_DELAY_SECONDS_BELOW => Duration::from_secs(number),
             _ => Duration::from_nanos(number),
         }),
@@ -248,7 +257,6 @@ mod tests {
             (r#"{"Name": "a", "Prot": 1}"#, "unknown field \"Prot\""),
             (r#"{"Name": "a", "Port": -1}"#, "field Port: expected a number from 0 to 65535"),
             (r#"{"Name": "a", "Check": {"TTL": "10"}}"#, "field TTL: invalid duration"),
-            (r#"{"Name": "a", "Check": {"TCP": "a:1", "GRPC": "a:1"}}"#, "only one"),
             (r#"{"Name": "a", "Check": {"Args": ["true"]}}"#, "script"),
             (r#"{"Name": "a", "Connect": {"SidecarService": {}}}"#, "Connect"),
             ("[]", "JSON object"),

@@ -115,7 +115,9 @@ impl Error {
 
     pub(crate) fn method_not_allowed(method: &str, allow: String) -> Error {
         let method: String = method.chars().take(QUOTED_CHARS_MAX).collect();
-        Error { header: Some(("allow", allow)), ..Error::new(405, format!("method {method} not allowed")) }
+        let (status, message) =
+            if method == "OPTIONS" { (200, String::new()) } else { (405, format!("method {method} not allowed")) };
+        Error { header: Some(("allow", allow)), ..Error::new(status, message) }
     }
 }
 

@@ -2,6 +2,7 @@
 
 use crate::error::quoted;
 use crate::{Error, duration};
+use serde::Deserialize as _;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -15,9 +16,18 @@ pub fn undecodable(why: impl std::fmt::Display) -> Error {
     Error::bad_request(format!("Request decode failed: {why}"))
 }
 
-/// Parses a body. A byte order mark, which some editors write, is skipped.
+/// Parses a body. A byte order mark, which some editors write, is skipped. As in Go, bytes that are not UTF-8 become U+FFFD, and what
+/// follows the first value is ignored.
 pub fn parse(body: &[u8]) -> Result<Value, Error> {
-    serde_json::from_slice(body.strip_prefix(b"\xef\xbb\xbf").unwrap_or(body)).map_err(undecodable)
+    let text = String::from_utf8_lossy(body.strip_prefix(b"\xef\xbb\xbf").unwrap_or(body));
+    Value::deserialize(&mut serde_json::Deserializer::from_str(&text)).map_err(undecodable)
+}
+
+/// A number that is not negative and fits 63 bits, without its fraction.
+pub fn whole_number(value: &Value) -> Option<u64> {
+    let of_float =
+        || value.as_f64().filter(|number| (0.0..i64::MAX as f64).contains(number)).map(|number| number as u64);
+    value.as_i64().and_then(|number| u64::try_from(number).ok()).or_else(of_float)
 }
 
 fn is_spelling_of(given: &str, name: &str) -> bool {
@@ -40,7 +50,10 @@ fn is_unset(value: &Value) -> bool {
 impl Fields {
     /// The fields of a request's body.
     pub fn of_body(body: &[u8]) -> Result<Fields, Error> {
-        Fields::of(parse(body)?, "the body")
+        match parse(body)? {
+            Value::Null => Ok(Fields::default()),
+            value => Fields::of(value, "the body"),
+        }
     }
 
     /// The fields of a value. `what` names it in the error.
@@ -94,7 +107,7 @@ impl Fields {
             None => return Ok(None),
             Some(Value::String(text)) if text.is_empty() => return Ok(None),
             Some(Value::String(text)) => duration::parse(&text),
-            Some(value) => value.as_i64().and_then(|nanos| u64::try_from(nanos).ok()).map(Duration::from_nanos),
+            Some(value) => whole_number(&value).map(Duration::from_nanos),
         };
         let invalid = || undecodable(format!("field {name}: invalid duration; write it like \"10s\" or \"1m30s\""));
         parsed.map(Some).ok_or_else(invalid)

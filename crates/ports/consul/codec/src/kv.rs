@@ -197,21 +197,31 @@ fn txn_operation(mut outer: Fields, value_bytes_max: usize) -> Result<Operation,
     let name: String = fields.get("Verb")?;
     let verb = VERBS.iter().find(|(known, _)| *known == name);
     let (_, verb) = verb.ok_or_else(|| Error::bad_request(format!("unknown KV verb {}", quoted(&name))))?;
-    let (key, mut text): (String, String) = (fields.get("Key")?, fields.get("Value")?);
-    text.retain(|c| !matches!(c, '\r' | '\n'));
-    let value = BASE64.decode(text).map_err(|_| undecodable("Value is not base64"))?;
-    if value.len() > value_bytes_max {
-        let (key, bytes) = (quoted(&key), value.len());
-        return Err(Error::new(413, format!("Value for key {key} is too large ({bytes} > {value_bytes_max} bytes)")));
-    }
+    let key: String = fields.get("Key")?;
+    let value = value(&mut fields, &key, value_bytes_max)?;
     Ok(Operation {
         verb: *verb,
         key,
-        value: value.into(),
+        value,
         flags: fields.get("Flags")?,
         index: fields.get("Index")?,
         session: fields.get("Session")?,
     })
+}
+
+/// The field `Value` of a key: base64, or a list of bytes.
+pub(crate) fn value(fields: &mut Fields, key: &str, bytes_max: usize) -> Result<Bytes, Error> {
+    let value = match fields.optional("Value")? {
+        None => Some(Vec::new()),
+        Some(Value::String(text)) => BASE64.decode(text.replace(['\r', '\n'], "")).ok(),
+        Some(list) => serde_json::from_value(list).ok(),
+    };
+    let value = value.ok_or_else(|| undecodable("Value is not base64"))?;
+    if value.len() > bytes_max {
+        let (key, bytes) = (quoted(key), value.len());
+        return Err(Error::new(413, format!("Value for key {key} is too large ({bytes} > {bytes_max} bytes)")));
+    }
+    Ok(value.into())
 }
 
 pub(crate) fn resource(Operation { verb, key, .. }: &Operation) -> Resource {

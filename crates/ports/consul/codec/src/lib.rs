@@ -19,6 +19,7 @@ mod duration;
 mod error;
 mod fields;
 mod filter;
+mod import;
 mod kv;
 mod offline;
 mod query;

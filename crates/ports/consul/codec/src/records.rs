@@ -44,6 +44,18 @@ struct Weights {
     warning: u32,
 }
 
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct NamedPort<'v> {
+    name: &'v str,
+    port: u32,
+    default: bool,
+}
+
+fn ports(service: &Service) -> Vec<NamedPort<'_>> {
+    service.ports.iter().map(|it| NamedPort { name: &it.name, port: it.port, default: it.is_default }).collect()
+}
+
 fn weights(service: &Service) -> Weights {
     Weights { passing: service.weight_passing, warning: service.weight_warning }
 }
@@ -130,6 +142,8 @@ pub struct ServiceRecord<'v> {
     tagged_addresses: TaggedAddresses<'v>,
     meta: Option<&'v Meta>,
     port: u32,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    ports: Vec<NamedPort<'v>>,
     weights: Weights,
     enable_tag_override: bool,
     #[serde(flatten)]
@@ -158,6 +172,7 @@ impl<'v> ServiceRecord<'v> {
             tagged_addresses: TaggedAddresses(service),
             meta: Some(&service.meta),
             port: service.port,
+            ports: ports(service),
             weights: weights(service),
             enable_tag_override: service.enable_tag_override,
             in_catalog: None,
@@ -287,6 +302,8 @@ pub struct CatalogRecord<'v> {
     service_weights: Weights,
     service_meta: &'v Meta,
     service_port: u32,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    service_ports: Vec<NamedPort<'v>>,
     service_enable_tag_override: bool,
     service_proxy: NoProxy,
     service_connect: Empty,
@@ -313,6 +330,7 @@ impl<'v> CatalogRecord<'v> {
             service_weights: weights(service),
             service_meta: &service.meta,
             service_port: service.port,
+            service_ports: ports(service),
             service_enable_tag_override: service.enable_tag_override,
             service_proxy: NO_PROXY,
             service_connect: Empty {},

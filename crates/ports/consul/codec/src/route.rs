@@ -69,6 +69,9 @@ endpoints! {
     StatusLeader "GET" "status/leader" "status.leader",
     StatusPeers "GET" "status/peers" "status.peers",
     RaftConfiguration "GET" "operator/raft/configuration" "operator.raft.configuration",
+    AgentVersion "GET" "agent/version" "agent.version",
+    ForceLeave "PUT" "agent/force-leave/{node}" "agent.force-leave",
+    Import "PUT" "polder/import" "polder.import",
 }
 
 /// Parts of Consul's API that Polder lacks: their paths below `/v1/`, and what to tell the client.
@@ -93,7 +96,7 @@ const UNSUPPORTED: &[(&[&str], &str)] = &[
     (&["namespace", "namespaces"], "Consul's namespace API; see the setting registry.namespaces"),
     (&["agent/metrics"], "Consul's metrics; scrape /metrics on the admin port"),
     (
-        &["operator", "agent/join", "agent/leave", "agent/force-leave", "agent/reload", "agent/monitor", "agent/token"],
+        &["operator", "agent/join", "agent/leave", "agent/reload", "agent/monitor", "agent/token"],
         "administration through Consul's API; see `polder cluster`",
     ),
 ];
@@ -146,13 +149,14 @@ impl Route {
     /// Finds the endpoint of a request.
     ///
     /// # Errors
-    /// 404 for an unknown path, 405 for another method, 501 for what Polder lacks, 400 for a bad or missing parameter.
+    /// 200 for `OPTIONS`, 404 for an unknown path, 405 for another method, 501 for what Polder lacks, 400 for a bad or missing parameter.
     pub fn of(method: &str, path: &str) -> Result<Route, Error> {
         let first = ROWS.iter().find_map(|row| Some((row.route, row.matches(path)?)));
         let Some((route, parameter)) = first else { return Err(unknown(path)) };
         let rows = || ROWS.iter().filter(|row| row.route == route);
         let Some(row) = rows().find(|row| row.method == method) else {
-            return Err(Error::method_not_allowed(method, rows().map(|row| row.method).collect::<Vec<_>>().join(",")));
+            let allowed = ["OPTIONS"].into_iter().chain(rows().map(|row| row.method)).collect::<Vec<_>>().join(",");
+            return Err(Error::method_not_allowed(method, allowed));
         };
         let name = percent_decode_str(parameter).decode_utf8();
         let name = name.map_err(|_| Error::bad_request("The path is not valid UTF-8"))?.into_owned();
@@ -175,6 +179,9 @@ impl Route {
 /// the same path, or lies outside the API.
 #[must_use]
 pub fn canonical_path(path: &str) -> Option<String> {
+    // Consul decodes a path before it cleans it.
+    let decoded = path.contains('%').then(|| path.replace("%2F", "/").replace("%2f", "/"));
+    let path = decoded.as_deref().unwrap_or(path);
     if !path.contains("//") && !path.contains("/.") && path != "/v1/kv" {
         return None;
     }

@@ -32,6 +32,8 @@ pub struct Client<'a> {
 /// A response that repeating the request would not change.
 pub struct Answer {
     pub status: u16,
+    /// Its `X-Consul-Index`, or 0.
+    pub index: u64,
     pub body: Vec<u8>,
 }
 
@@ -132,7 +134,8 @@ impl<'a> Client<'a> {
             None => self.agent.run(request.body(())?)?,
         };
         let body = response.body_mut().with_config().limit(ANSWER_BYTES_MAX).read_to_vec()?;
-        Ok(Answer { status: response.status().as_u16(), body })
+        let index = response.headers().get("x-consul-index").and_then(|index| index.to_str().ok()?.parse().ok());
+        Ok(Answer { status: response.status().as_u16(), index: index.unwrap_or(0), body })
     }
 
     fn other_port(&self) -> Error {

@@ -1,24 +1,28 @@
 //! Copies the KV store. Keys are read in transactions, whose bodies can name keys that no URL can.
 
 use super::client::{Client, segment};
+use super::ordered::Ordered;
 use super::{Options, Report};
 use crate::Error;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 /// The keys of one read. Consul takes at least 64 operations.
-const BATCH_KEYS: usize = 32;
+const BATCH_KEYS: usize = 64;
 
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Entry {
-    key: String,
+/// A key, as Consul lists it.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct Entry {
+    pub key: String,
     flags: u64,
-    value: Option<String>,
-    #[serde(default)]
-    session: String,
+    pub value: Option<String>,
+    pub session: String,
+    lock_index: u64,
+    create_index: u64,
+    modify_index: u64,
 }
 
 #[derive(Deserialize)]
@@ -33,41 +37,58 @@ struct Found {
     entry: Entry,
 }
 
-/// Without a target it only reads.
-pub fn copy(
+/// Without a target it only reads. Returns the target with the locked keys still to be written, if it keeps indexes.
+pub fn copy<'a>(
     source: &Client<'_>,
-    target: Option<&Client<'_>>,
+    target: Option<&'a Client<'a>>,
     options: &Options,
     report: &mut Report,
-) -> Result<(), Error> {
+) -> Result<Option<Ordered<'a>>, Error> {
     let keys: Vec<String> = source.get("kv/?keys")?;
     // A wrong port, login or namespace ends the import here, and not with a refusal of each key.
     target.map(Client::probe).transpose()?;
+    let mut ordered = target.map(|target| Ordered::begin(source, target, options.replace)).transpose()?.flatten();
+    report.renumbered = target.is_some() && ordered.is_none();
     source.control.begin("keys", keys.len() as u64);
     for batch in keys.chunks(BATCH_KEYS) {
         let entries = read(source, batch)?;
-        let write_all = |share: &[Entry]| -> Result<Vec<_>, Error> {
-            share.iter().map(|entry| target.map_or(Ok(None), |target| write(target, entry, options.replace))).collect()
-        };
-        let refusals: Result<Vec<_>, Error> = std::thread::scope(|scope| {
-            let shares = entries.chunks(entries.len().div_ceil(options.connections).max(1));
-            let writers: Vec<_> = shares.map(|share| scope.spawn(move || write_all(share))).collect();
-            writers.into_iter().map(|writer| writer.join().expect("a writer does not panic")).collect()
-        });
-        for (entry, refusal) in entries.iter().zip(refusals?.concat()) {
-            if let Some(why) = refusal {
-                report.omit(&format!("key {}", entry.key), &why);
-                continue;
-            }
-            report.keys += 1;
-            report.released_locks += u64::from(!entry.session.is_empty());
+        let encoded_bytes: usize = entries.iter().flat_map(|entry| &entry.value).map(String::len).sum();
+        match (&mut ordered, target) {
+            (Some(ordered), _) => ordered.copy(entries, report)?,
+            (None, Some(target)) => write_renumbered(target, &entries, options, report)?,
+            (None, None) => report.keys += entries.len() as u64,
         }
         source.control.advance(batch.len() as u64);
-        let encoded_bytes: usize = entries.iter().flat_map(|entry| &entry.value).map(String::len).sum();
         source.control.note(|progress| {
             progress.keys = report.keys;
             progress.bytes += encoded_bytes as u64 / 4 * 3;
         });
+    }
+    Ok(ordered)
+}
+
+/// Writes keys as any client would, so they get new indexes and lose their locks.
+fn write_renumbered(
+    target: &Client<'_>,
+    entries: &[Entry],
+    options: &Options,
+    report: &mut Report,
+) -> Result<(), Error> {
+    let write_all = |share: &[Entry]| -> Result<Vec<_>, Error> {
+        share.iter().map(|entry| write(target, entry, options.replace)).collect()
+    };
+    let refusals: Result<Vec<_>, Error> = std::thread::scope(|scope| {
+        let shares = entries.chunks(entries.len().div_ceil(options.connections).max(1));
+        let writers: Vec<_> = shares.map(|share| scope.spawn(move || write_all(share))).collect();
+        writers.into_iter().map(|writer| writer.join().expect("a writer does not panic")).collect()
+    });
+    for (entry, refusal) in entries.iter().zip(refusals?.concat()) {
+        if let Some(why) = refusal {
+            report.omit(&format!("key {}", entry.key), &why);
+            continue;
+        }
+        report.keys += 1;
+        report.released_locks += u64::from(!entry.session.is_empty());
     }
     Ok(())
 }

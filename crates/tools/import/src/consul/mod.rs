@@ -7,12 +7,14 @@ mod client;
 mod files;
 mod hcl;
 mod kv;
+mod ordered;
 
 pub use files::holds_definitions;
 
 use crate::{Address, Control, Error, InvalidAddress};
 use client::Client;
 use serde::Serialize;
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use stdx::escape;
 
@@ -20,6 +22,8 @@ use stdx::escape;
 pub const PORT: u16 = 8500;
 /// The entries that a report names. Further ones are only counted.
 const NAMED_MAX: usize = 100;
+const RENUMBERED: &str = "The keys have new indexes, so restart clients that run blocking queries. Keeping indexes and locks \
+                          needs a fully upgraded cluster, and a user who may write all keys and sessions.";
 
 /// What is imported.
 pub enum Source {
@@ -56,6 +60,10 @@ pub struct Report {
     pub checks: u64,
     /// Those of them that keep their last status, because Consul does not reveal how an agent runs them.
     pub frozen_checks: u64,
+    /// Lock sessions that the target has.
+    pub sessions: u64,
+    /// Whether the target has given the keys new indexes.
+    pub renumbered: bool,
     /// Keys that were imported without their lock.
     pub released_locks: u64,
     /// The number of entries that were not imported.
@@ -64,6 +72,8 @@ pub struct Report {
     pub omissions: Vec<String>,
     /// The files without a service or a check.
     pub unused_files: Vec<String>,
+    #[serde(skip)]
+    omitted_sessions: BTreeSet<String>,
 }
 
 /// Reads `consul://[TOKEN@]host[:port]`, or `consuls://` for TLS. `None` for another scheme.
@@ -93,8 +103,9 @@ pub fn import(source: &Source, options: &Options, control: &Control) -> Result<R
         Source::Files(path) => files::load(path, target.as_ref(), &mut report)?,
         Source::Server(address) => {
             let source = Client::new(std::slice::from_ref(address), None, control)?;
-            kv::copy(&source, target.as_ref(), options, &mut report)?;
+            let ordered = kv::copy(&source, target.as_ref(), options, &mut report)?;
             catalog::copy(&source, target.as_ref(), options.replace, &mut report)?;
+            ordered.map(|ordered| ordered.finish(&source, &mut report)).transpose()?;
         }
     }
     Ok(report)
@@ -115,7 +126,9 @@ impl Report {
             .map(|(count, noun)| format!("{count} {noun}{}", if count == 1 { "" } else { "s" }));
         let mut lines = vec![format!("{verb} {keys}, {instances} and {checks}.")];
         lines.extend(self.unused_files.iter().map(|file| format!("No `service` or `check` in {}", escape(file))));
+        lines.extend(self.renumbered.then(|| RENUMBERED.to_owned()));
         let notes = [
+            (self.sessions, "Lock sessions, whose TTLs have started again"),
             (self.frozen_checks, "Checks that keep their last status until their hosts register them again"),
             (self.released_locks, "Keys that have lost their locks"),
             (self.omitted, "Left out"),

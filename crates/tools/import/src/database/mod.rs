@@ -1,43 +1,33 @@
-//! Importing a database file of etcd, as `etcdctl snapshot save` writes it: users, leases, keys and values.
-//!
-//! The file holds every key's history in revision order. Each lane buffers the latest version of its keys, and writes them when the
-//! buffer is full. So most of the history is never sent, and later versions overwrite the rest.
-//!
-//! The target assigns its own revisions and versions, and leases restart with their full TTL.
+//! Importing a database file of etcd, as `etcdctl snapshot save` writes it: users, leases, and the keys with their history.
 
 mod client;
+mod history;
+mod listing;
+pub mod live;
+mod renumbering;
 #[cfg(test)]
 mod tests;
 mod users;
 
 use crate::checkpoint::{Checkpoints, Place};
 use crate::file::Position;
-use crate::lanes::Lanes;
-use crate::report::Reason;
 use crate::temporary::Input;
 use crate::{Control, Error, Options, Report};
 use bolt::Reader;
 use bolt::schema::{self, Lease, Version};
-use bytes::Bytes;
-use client::{Client, Refusal};
-use etcd::etcdserverpb::request_op::Request;
-use etcd::etcdserverpb::{
-    DeleteRangeRequest, LeaseGrantRequest, LeaseGrantResponse, PutRequest, RangeRequest, RangeResponse, RequestOp,
-    TxnRequest, TxnResponse,
-};
-use etcd::mvccpb::KeyValue;
+use client::Client;
+use etcd::etcdserverpb::{LeaseGrantRequest, RangeRequest, RangeResponse};
+use etcd::mvccpb::event::EventType;
+use etcd::mvccpb::{Event, KeyValue};
+use history::History;
 use prost::Message as _;
 use sha2::{Digest as _, Sha256};
-use std::collections::{BTreeMap, HashSet};
 use std::io::{BufReader, Read as _, Seek as _, SeekFrom};
 use std::path::Path;
 use users::Users;
 
-/// Operations and bytes of one transaction. An etcd namespace accepts at most 128 and 1.5 MiB.
-const TXN_OPS: usize = 100;
-const TXN_BYTES: usize = 1 << 20;
-/// Bytes of keys and values that a lane holds back before it writes them.
-const HELD_BYTES: usize = 16 << 20;
+const RENUMBERED: &str = "the keys have new revisions, so locks can change hands and watchers must be restarted: the target \
+                          cannot keep revisions";
 /// Bytes of the file read at once.
 const READ_BYTES: usize = 1 << 20;
 /// Bytes of a digest at the end of a file.
@@ -47,21 +37,6 @@ const SECTOR_BYTES: u64 = 512;
 /// What a report says about a file without a digest.
 const NO_DIGEST: &str = "the file has no digest, so it was not verified; if it was copied from a running etcd, it lacks the \
                          writes that were only in the log: use `etcdctl snapshot save`";
-/// Leases that are given to a lane at once.
-const LEASES: usize = 500;
-
-/// A job of a lane.
-enum Job {
-    Grant(Vec<Lease>),
-    Write(Held),
-}
-
-/// The latest version of each buffered key; `None` for a deleted one.
-#[derive(Default)]
-struct Held {
-    keys: BTreeMap<Bytes, Option<KeyValue>>,
-    bytes: usize,
-}
 
 /// Opens a file if it is a database of etcd.
 pub fn open(path: &Path) -> Option<Reader<BufReader<Input>>> {
@@ -90,8 +65,7 @@ pub fn load(
         }
         checkpoints.save(Place::File(Position::default()), Report::default())?;
     }
-    let mut users = Users::new(&mut client, control, options.dry_run);
-    let existing = users.import(&mut reader)?;
+    let existing = Users::new(&mut client, control, options.dry_run).import(&mut reader)?;
     match kept {
         // An earlier run has added the users, and knew which of them the target had before.
         Some(kept) if kept.report.users > 0 => control.note(|report| report.omitted = kept.report.omitted),
@@ -100,22 +74,59 @@ pub fn load(
         }),
     }
     checkpoints.save(Place::File(Position::default()), control.report())?;
-    let work = |lane: usize, lanes: &Lanes<Job>| {
-        let mut target = Client::new(&options.target, lane, control);
-        while lanes.next(lane, |job| execute(&mut target, job, options, control))? {}
-        Ok(())
-    };
-    Lanes::run(options.connections, work, |lanes| {
-        let leases = give_leases(&mut reader, lanes, options)?;
-        lanes.settle()?;
-        give_keys(&mut reader, &leases, lanes, options, control)
-    })?;
+    let refusal = if options.dry_run { None } else { history::is_served(&mut client)?.err() };
+    if let Some(why) = &refusal {
+        control.remark(format!("{RENUMBERED} ({why})"));
+    }
+    if options.dry_run || refusal.is_some() {
+        renumbering::copy(&mut reader, options, control)?;
+    } else {
+        copy_history(&mut reader, &mut client, control)?;
+    }
     if !options.dry_run && !options.replace {
         // The file is a history: a key may have been written more than once, or deleted again.
         let keys = count_keys(&mut Client::new(&options.target, 0, control))?;
         control.note(|report| report.keys = keys);
     }
-    users.enable_auth(&mut reader)
+    Users::new(&mut client, control, options.dry_run).enable_auth(&mut reader)
+}
+
+/// Copies the keys with their history, and the leases.
+fn copy_history<'a>(
+    reader: &mut Reader<BufReader<Input>>,
+    target: &mut Client<'a>,
+    control: &'a Control,
+) -> Result<(), Error> {
+    let mut compacted = 0;
+    reader.pairs::<Error>(schema::META, |name, place| {
+        if schema::COMPACTED.iter().any(|known| known.as_bytes() == name) {
+            compacted = compacted.max(schema::Place::revision_of(place).ok_or(Error::Record)?);
+        }
+        Ok(())
+    })?;
+    control.begin("copying", reader.database_bytes());
+    let (mut history, mut last) = (History::begin(target, compacted, control)?, compacted);
+    reader.pairs::<Error>(schema::KEY, |place, record| {
+        control.advance((place.len() + record.len()) as u64);
+        let mod_revision = schema::Place::revision_of(place).ok_or(Error::Record)?;
+        let (kind, kv) = match Version::decode(place, record).ok_or(Error::Record)? {
+            Version::Put(kv) => (EventType::Put, kv),
+            Version::Deleted(key) => (EventType::Delete, KeyValue { key, mod_revision, ..KeyValue::default() }),
+        };
+        control.note(|report| match kind {
+            EventType::Put => report.keys += u64::from(kv.version == 1 || mod_revision <= compacted),
+            EventType::Delete => report.keys = report.keys.saturating_sub((mod_revision > compacted).into()),
+        });
+        last = last.max(mod_revision);
+        history.push(Event { r#type: kind as i32, kv: Some(kv), prev_kv: None })
+    })?;
+    let mut leases = Vec::new();
+    reader.pairs::<Error>(schema::LEASE, |_, record| {
+        let Lease { id, ttl, .. } = Lease::decode(record).map_err(|_| Error::Record)?;
+        leases.push(LeaseGrantRequest { id, ttl });
+        Ok(())
+    })?;
+    history.finish(last, &leases)
 }
 
 /// Refuses a bbolt file of another program, of which nothing would be imported.
@@ -169,148 +180,4 @@ fn check_empty(target: &mut Client<'_>) -> Result<(), Error> {
 fn count_keys(target: &mut Client<'_>) -> Result<u64, Error> {
     let every = RangeRequest { key: "\0".into(), range_end: "\0".into(), count_only: true, ..RangeRequest::default() };
     target.ask::<RangeResponse>("kv/range", &every).map(|found| found.count.unsigned_abs())
-}
-
-/// Queues the leases on the lanes, and returns their IDs.
-fn give_leases(
-    reader: &mut Reader<BufReader<Input>>,
-    lanes: &Lanes<Job>,
-    options: &Options,
-) -> Result<HashSet<i64>, Error> {
-    let (mut leases, mut known) = (Vec::new(), HashSet::new());
-    reader.pairs::<Error>(schema::LEASE, |_, record| {
-        let lease = Lease::decode(record).map_err(|_| Error::Record)?;
-        known.insert(lease.id);
-        leases.push(lease);
-        if leases.len() < LEASES {
-            return Ok(());
-        }
-        let lane = known.len() / LEASES % options.connections;
-        lanes.give(lane, Job::Grant(std::mem::take(&mut leases)), LEASES * size_of::<Lease>())
-    })?;
-    lanes.give(0, Job::Grant(leases), LEASES * size_of::<Lease>())?;
-    Ok(known)
-}
-
-/// Queues the latest version of each key on its lane.
-fn give_keys(
-    reader: &mut Reader<BufReader<Input>>,
-    leases: &HashSet<i64>,
-    lanes: &Lanes<Job>,
-    options: &Options,
-    control: &Control,
-) -> Result<(), Error> {
-    control.begin(if options.dry_run { "reading" } else { "copying" }, reader.database_bytes());
-    let mut held: Vec<Held> = (0..options.connections).map(|_| Held::default()).collect();
-    reader.pairs::<Error>(schema::KEY, |place, record| {
-        control.check_stopped()?;
-        control.advance((place.len() + record.len()) as u64);
-        let (key, kv) = match Version::decode(place, record).ok_or(Error::Record)? {
-            Version::Deleted(key) => (key, None),
-            // etcd keeps keys whose lease is gone, too.
-            Version::Put(kv) if !leases.contains(&kv.lease) => (kv.key.clone(), Some(KeyValue { lease: 0, ..kv })),
-            Version::Put(kv) => (kv.key.clone(), Some(kv)),
-        };
-        let lane = lanes.of(0, &key);
-        held[lane].take(key, kv);
-        if held[lane].bytes < HELD_BYTES { Ok(()) } else { held[lane].give(lane, lanes) }
-    })?;
-    held.iter_mut().enumerate().try_for_each(|(lane, held)| held.give(lane, lanes))
-}
-
-impl Held {
-    fn take(&mut self, key: Bytes, kv: Option<KeyValue>) {
-        let bytes = |key: &Bytes, kv: &Option<KeyValue>| key.len() + kv.as_ref().map_or(0, |kv| kv.value.len()) + 100;
-        self.bytes += bytes(&key, &kv);
-        if let Some(before) = self.keys.get(&key) {
-            self.bytes -= bytes(&key, before);
-        }
-        self.keys.insert(key, kv);
-    }
-
-    fn give(&mut self, lane: usize, lanes: &Lanes<Job>) -> Result<(), Error> {
-        let held = std::mem::take(self);
-        let bytes = held.bytes;
-        lanes.give(lane, Job::Write(held), bytes)
-    }
-}
-
-fn execute(target: &mut Client<'_>, job: Job, options: &Options, control: &Control) -> Result<(), Error> {
-    match job {
-        Job::Grant(_) if options.dry_run => Ok(()),
-        Job::Grant(leases) => leases.into_iter().try_for_each(|lease| {
-            let request = LeaseGrantRequest { id: lease.id, ttl: lease.ttl };
-            match target.call::<LeaseGrantResponse>("lease/grant", &request)? {
-                Err(refusal) if refusal.0 != etcd::Error::LeaseExists.text() => Err(target.failed(refusal)),
-                _ => Ok(()),
-            }
-        }),
-        Job::Write(held) => {
-            let (mut ops, mut bytes) = (Vec::new(), 0);
-            for (key, kv) in held.keys {
-                let more = key.len() + kv.as_ref().map_or(0, |kv| kv.value.len());
-                if ops.len() == TXN_OPS || bytes + more > TXN_BYTES {
-                    write(target, std::mem::take(&mut ops), std::mem::take(&mut bytes), options, control)?;
-                }
-                bytes += more;
-                ops.push(op(key, kv));
-            }
-            write(target, ops, bytes, options, control)
-        }
-    }
-}
-
-fn op(key: Bytes, kv: Option<KeyValue>) -> RequestOp {
-    let request = match kv {
-        Some(KeyValue { value, lease, .. }) => {
-            Request::RequestPut(PutRequest { key, value, lease, ..PutRequest::default() })
-        }
-        None => Request::RequestDeleteRange(DeleteRangeRequest { key, ..DeleteRangeRequest::default() }),
-    };
-    RequestOp { request: Some(request) }
-}
-
-/// Writes keys in one transaction, or one by one if the transaction is refused.
-fn write(
-    target: &mut Client<'_>,
-    ops: Vec<RequestOp>,
-    bytes: usize,
-    options: &Options,
-    control: &Control,
-) -> Result<(), Error> {
-    let is_put = |op: &RequestOp| matches!(op.request, Some(Request::RequestPut(_)));
-    let puts = ops.iter().filter(|op| is_put(op)).count() as u64;
-    if !options.dry_run && !ops.is_empty() {
-        control.pace(bytes)?;
-        let request = TxnRequest { success: ops, ..TxnRequest::default() };
-        match target.call::<TxnResponse>("kv/txn", &request)? {
-            Ok(_) => {}
-            Err(refusal) if refusal.is_final() => return Err(target.failed(refusal)),
-            Err(Refusal(text)) if request.success.len() == 1 => {
-                let key = request.success.into_iter().find_map(|op| match op.request {
-                    Some(Request::RequestPut(put)) => Some(put.key),
-                    Some(Request::RequestDeleteRange(delete)) => Some(delete.key),
-                    _ => None,
-                });
-                control.refuse(vec![(0, key.unwrap_or_default(), Reason::Refused(text))]);
-                return Ok(());
-            }
-            Err(_) => {
-                let alone = |op: RequestOp| {
-                    let bytes = if let Some(Request::RequestPut(put)) = &op.request {
-                        put.key.len() + put.value.len()
-                    } else {
-                        0
-                    };
-                    write(target, vec![op], bytes, options, control)
-                };
-                return request.success.into_iter().try_for_each(alone);
-            }
-        }
-    }
-    control.note(|report| {
-        report.keys += puts;
-        report.bytes += bytes as u64;
-    });
-    Ok(())
 }

@@ -18,7 +18,7 @@ use std::thread;
 type Asked = Arc<Mutex<Vec<(String, String)>>>;
 
 /// A node that refuses with an error what `refuse` names, and answers everything else with defaults. It counts one
-/// key for each transaction.
+/// key for each transaction, and cannot keep revisions.
 fn serve(refuse: impl Fn(&str, &str) -> Option<Error> + Send + Sync + 'static) -> (Address, Asked) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = Address::parse(&listener.local_addr().unwrap().to_string()).unwrap();
@@ -56,6 +56,7 @@ fn converse(stream: TcpStream, asked: &Asked, refuse: &dyn Fn(&str, &str) -> Opt
             Some(error) => {
                 ("400 Bad Request", format!("{{\"error\":\"{}\",\"code\":{}}}", error.text(), error.code() as i32))
             }
+            None if path == "polder/import" => ("404 Not Found", String::new()),
             None if body.contains("\"count_only\":true") => {
                 let is_written = |(path, body): &&(String, String)| path == "kv/txn" && refuse(path, body).is_none();
                 ("200 OK", format!("{{\"count\":{}}}", asked.lock().unwrap().iter().filter(is_written).count()))
@@ -124,6 +125,7 @@ fn users_come_before_the_keys_and_their_guard_after_them() {
         r#"auth/user/grant {"user":"ann","role":"r"}"#,
         r#"auth/user/add {"name":"bob","options":{"no_password":true}}"#,
         r#"auth/user/grant {"user":"bob","role":"r"}"#,
+        r#"polder/import {"#,
         r#"kv/txn {"#,
         r#"kv/range {"key":"AA==","range_end":"AA==","count_only":true}"#,
         r#"auth/status {}"#,

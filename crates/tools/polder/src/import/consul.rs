@@ -21,7 +21,7 @@ pub fn source(args: &ImportArgs) -> Result<Option<Source>, Failure> {
 
 pub fn run(args: &ImportArgs, source: Source) -> Result<ExitCode, Failure> {
     if args.follow {
-        return Err(Failure::usage("--follow needs a Redis source; for Consul, import again with --replace"));
+        return Err(Failure::usage("--follow needs a Redis or etcd source; for Consul, import again with --replace"));
     }
     check_namespace_flag(args.namespace.as_deref())?;
     let target = target(args, PORT)?;

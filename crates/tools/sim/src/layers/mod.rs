@@ -17,6 +17,7 @@ mod erasures;
 mod executor;
 mod host;
 mod idempotency;
+mod imports;
 mod metering;
 pub(crate) mod pauses;
 mod registry;
@@ -77,6 +78,8 @@ pub enum Layer {
     Directories,
     /// A cluster and its copy, which write to one archive. Like `Sites`, it uses only its plan's seed.
     Copies,
+    /// Imports into an etcd namespace that keep their revisions.
+    Imports,
 }
 
 /// A layer's clients and their checker.
@@ -93,7 +96,7 @@ pub(crate) trait Scenario {
 
 impl Layer {
     /// All of them.
-    pub const ALL: [Layer; 12] = [
+    pub const ALL: [Layer; 13] = [
         Layer::Sessions,
         Layer::Registry,
         Layer::Idempotency,
@@ -106,6 +109,7 @@ impl Layer {
         Layer::Available,
         Layer::Directories,
         Layer::Copies,
+        Layer::Imports,
     ];
 
     /// Its name in reports and on the command line.
@@ -170,6 +174,7 @@ impl Layer {
             Layer::Idempotency => Box::new(idempotency::IdempotencyScenario::default()),
             Layer::Metering => Box::new(metering::MeteringScenario::default()),
             Layer::Erasure => Box::new(erasures::ErasureScenario::default()),
+            Layer::Imports => Box::new(imports::ImportScenario),
             Layer::Rollback => Box::new(rollback::RollbackScenario),
             _ => return None,
         })

@@ -42,6 +42,11 @@ fn a_certified_subject_is_on_no_disk() {
 }
 
 #[test]
+fn an_import_keeps_revisions_and_history() {
+    check(Layer::Imports);
+}
+
+#[test]
 fn revocations_outlive_a_rollback() {
     check(Layer::Rollback);
 }

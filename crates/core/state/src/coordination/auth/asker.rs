@@ -116,6 +116,7 @@ impl<'s> Rights<'s> {
             Coordinate::LeaseTimeToLive(request) => !request.keys || self.has_attached(Type::Read, Some(request.id))?,
             Coordinate::LeaseLeases => self.has_attached(Type::Read, None)?,
             Coordinate::LeaseGrant(_) => true,
+            Coordinate::Import(_) => self.has(Type::Write, &EVERY_KEY, &EVERY_KEY),
             Coordinate::Auth(Auth::UserGet(name)) => self.name.as_ref() == Some(name),
             Coordinate::Auth(Auth::RoleGet(name)) => self.roles.contains(name),
             Coordinate::Auth(Auth::Check(Right::User)) => true,

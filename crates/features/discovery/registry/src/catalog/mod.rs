@@ -327,7 +327,7 @@ impl Registry {
         .await
     }
 
-    /// Removes a node with everything on it. The caller must be able to write the node and all of its services.
+    /// Removes a node with everything on it, and ends its sessions. The caller must be able to write the node and all of its services.
     ///
     /// # Errors
     /// It is not permitted, or the namespace fails.
@@ -348,7 +348,8 @@ impl Registry {
             plan.release(entry.checks.values().chain(of_instances).map(Box::as_ref));
             Ok(())
         })
-        .await
+        .await?;
+        self.end_sessions_of(name).await
     }
 
     /// Sets the status of a TTL check, and restarts its TTL. A heartbeat that repeats the last one writes nothing.

@@ -8,8 +8,10 @@
 //!   0xf9 protobuf(Record)       locked
 //! ```
 
+mod import;
 mod txn;
 
+pub use import::{Import, Omissions};
 pub use txn::{OPERATIONS_MAX, Operation, Outcome, Verb};
 
 use crate::query::Indexed;

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use stdx::WallMs;
 
 /// The operations of one transaction.
-pub const OPERATIONS_MAX: usize = 64;
+pub const OPERATIONS_MAX: usize = 128;
 /// The start of the error for a session that does not exist. Patroni matches it.
 pub(super) const INVALID_SESSION: &str = "invalid session";
 /// The operations of one nested transaction in the namespace.

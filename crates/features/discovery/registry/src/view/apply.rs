@@ -76,7 +76,9 @@ impl View {
                 edit.node(&name, node.filter(|node| node.name == name));
             }
             Key::Instance(key) => {
-                let service = decode::<Service>(put, |s| 2 * s.tags.len() + s.meta.len() + s.tagged_addresses.len());
+                let service = decode::<Service>(put, |s| {
+                    2 * s.tags.len() + s.ports.len() + s.meta.len() + s.tagged_addresses.len()
+                });
                 edit.instance(&key, service.filter(|service| service.id == key.id));
             }
             Key::Check(key) => {
@@ -148,8 +150,10 @@ impl Edit<'_> {
         self.view.members.extend(is);
         self.changes.members |= was != is;
         self.view.bytes -= before.as_ref().map_or(0, |entry| entry.node.bytes);
+        before.iter().for_each(|entry| _ = self.view.by_address.remove(&(entry.node.address.clone(), name.to_owned())));
         if let Some(node) = node {
             self.view.bytes += node.bytes;
+            self.view.by_address.insert((node.address.clone(), name.to_owned()));
             let (instances, checks) = before.map(|entry| (entry.instances, entry.checks)).unwrap_or_default();
             self.view.nodes.insert(name.to_owned(), NodeEntry { node, instances, checks });
         }
@@ -176,19 +180,23 @@ impl Edit<'_> {
             self.remove_from_summary(before);
             self.unlist(key, before);
         }
-        let has_checks = !checks.is_empty();
+        // As in Consul, every removal raises the index of the checks.
+        let touches_checks = !checks.is_empty() || service.is_none();
         if let Some(service) = service {
             self.list(key, &service);
             let node = self.view.nodes.get_mut(&key.node).expect("the node was found above");
             node.instances.insert(key.id.clone(), Box::new(Instance { service, checks }));
         }
         self.touch([Topic::Catalog, Topic::Services, Topic::Node(key.node.clone())]);
-        self.touch(has_checks.then_some(Topic::Checks));
+        self.touch(touches_checks.then_some(Topic::Checks));
     }
 
     fn list(&mut self, key: &InstanceKey, service: &Stored<Service>) {
         self.view.bytes += service.bytes;
         self.view.by_id.insert((key.id.clone(), key.node.clone()));
+        if !service.registered_from.is_empty() {
+            self.view.by_registrant.insert((service.registered_from.clone(), key.clone()));
+        }
         self.view.by_service.entry(service.name.to_ascii_lowercase()).or_default().insert(key.clone());
         self.touch([Topic::service(&service.name), Topic::health(&service.name)]);
     }
@@ -196,6 +204,7 @@ impl Edit<'_> {
     fn unlist(&mut self, key: &InstanceKey, service: &Stored<Service>) {
         self.view.bytes -= service.bytes;
         self.view.by_id.remove(&(key.id.clone(), key.node.clone()));
+        self.view.by_registrant.remove(&(service.registered_from.clone(), key.clone()));
         let name = service.name.to_ascii_lowercase();
         let instances = self.view.by_service.get_mut(&name).expect("every instance is listed");
         instances.remove(key);
@@ -252,7 +261,8 @@ impl Edit<'_> {
             }
             None => self.services_on(&key.node),
         };
-        self.touch(services.iter().map(|name| Topic::health(name)));
+        // As in Consul, a service has one index with and without its checks.
+        self.touch(services.iter().flat_map(|name| [Topic::service(name), Topic::health(name)]));
         self.touch([Topic::Checks, Topic::Node(key.node.clone())]);
         self.changes.checks.insert(key.clone());
         let depends = |id: &&String| self.view.sessions[*id].session.checks().any(|check| check == key.id);

@@ -174,6 +174,10 @@ pub struct View {
     by_service: BTreeMap<String, BTreeSet<InstanceKey>>,
     /// Pairs of an instance's ID and its node.
     by_id: BTreeSet<(String, String)>,
+    /// Pairs of a node's address and its name.
+    by_address: BTreeSet<(String, String)>,
+    /// Who has registered an instance through the agent API, and the instance.
+    by_registrant: BTreeSet<(String, InstanceKey)>,
     /// A check's ID, its node and its instance's ID.
     by_check_id: BTreeSet<(String, String, String)>,
     summaries: BTreeMap<String, Summary>,
@@ -251,6 +255,19 @@ impl View {
     #[must_use]
     pub fn node(&self, name: &str) -> Option<&NodeEntry> {
         self.nodes.get(name)
+    }
+
+    /// The names of the nodes with an address.
+    pub(crate) fn nodes_at<'v>(&'v self, address: &'v str) -> impl Iterator<Item = &'v str> {
+        let found = self.by_address.range((address.to_owned(), String::new())..);
+        found.take_while(move |(known, _)| known == address).map(|(_, node)| node.as_str())
+    }
+
+    /// The node of each instance that a caller has registered.
+    pub(crate) fn nodes_used_by(&self, registrant: String) -> impl Iterator<Item = &str> {
+        let first = (registrant.clone(), InstanceKey { node: String::new(), id: String::new() });
+        let found = self.by_registrant.range(first..).take_while(move |(known, _)| *known == registrant);
+        found.map(|(_, key)| key.node.as_str())
     }
 
     /// Each spelling of a service's name, with the tags of its instances.

@@ -188,6 +188,8 @@ async fn exchange(
     follows_redirects: bool,
     deadline: Instant,
 ) -> Result<Response, Error> {
+    let (reader, writer) = tokio::io::split(stream);
+    let stream = tokio::io::join(super::status_line::SingleSpaced::new(reader), writer);
     let (mut sender, connection) = hyper::client::conn::http1::Builder::new()
         .max_buf_size(HEAD_BYTES_MAX)
         .title_case_headers(true)

@@ -17,6 +17,7 @@ mod guard;
 mod http;
 mod policy;
 mod resolver;
+mod status_line;
 mod tls_client;
 
 pub use guard::MemberPorts;

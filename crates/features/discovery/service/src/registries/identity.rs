@@ -1,6 +1,7 @@
 //! Decides which agent a request comes from. Every endpoint takes the answer from here.
 //!
-//! The node is the one that the user's name or else the certificate's common name gives. Without either, it is named after the host.
+//! The node is the one that the user's name or else the certificate's common name gives. Without either, it is `registry.shared_agent`,
+//! or else named after the host.
 //! The host is the one that a trusted proxy reports, by `X-Forwarded-For` or the PROXY protocol, or else the source address.
 
 use super::{Registries, member};
@@ -33,6 +34,7 @@ impl Registries {
         let is_local = caller == Ipv4Addr::LOCALHOST || (caller.is_ipv6() && caller.is_loopback());
         let own = || member::host(config).filter(|host| !host.is_loopback()).map(|host| member::bare(&host));
         let host = if is_local { own().unwrap_or_else(|| Ipv4Addr::LOCALHOST.to_string()) } else { caller.to_string() };
+        let node = node.or_else(|| config.registry.shared_agent.clone().filter(|_| agent.is_none()));
         Origin { host, agent: agent.map(str::to_owned), node }
     }
 }

@@ -4,7 +4,7 @@ use super::catalog::checks_on;
 use super::{Reader, Selection};
 use crate::records::{CheckRecord, ServiceRecord};
 use crate::{CONTENT_HASH, Error, Response};
-use registry::{InstanceRef, Status, View, keys};
+use registry::{InstanceRef, NodeEntry, Status, View, keys};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
@@ -47,15 +47,16 @@ fn require_service(reader: Reader<'_>, name: &str) -> Result<(), registry::Error
 }
 
 impl Selection<'_> {
-    pub(super) fn agent_services(&self, view: &View, reader: Reader<'_>) -> Response {
-        let own = view.all_instances().filter(is_own(view, reader)).map(InstanceRef::service);
+    pub(super) fn agent_services<'v>(&self, view: &'v View, reader: Reader<'v>) -> Response {
+        let on_node = |node: &'v NodeEntry| node.instances.values().map(move |instance| InstanceRef { node, instance });
+        let own = reader.origin.nodes(view).flat_map(on_node).filter(is_own(view, reader)).map(InstanceRef::service);
         let readable = own.filter(|service| reader.may_read_service(&service.name));
         let records = readable.map(|service| (&service.id, ServiceRecord::for_agent(service)));
         self.json(&records.filter(|(_, record)| self.accepts(reader, record)).collect::<BTreeMap<_, _>>())
     }
 
     pub(super) fn agent_checks(&self, view: &View, reader: Reader<'_>) -> Response {
-        let all = view.nodes().flat_map(|entry| checks_on(entry, reader));
+        let all = reader.origin.nodes(view).flat_map(|entry| checks_on(entry, reader));
         let is_own = reader.origin.owned(view);
         let own = all.filter(|check| is_own(check.node, check.service_id) && self.accepts(reader, check));
         self.json(&own.map(|check| (check.id, check)).collect::<BTreeMap<_, _>>())
