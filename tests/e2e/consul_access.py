@@ -21,6 +21,7 @@ BODIES = {
     "agent/check/update/other": {"Status": "passing"},
     "catalog/register": {"Node": "other", "Address": "192.0.2.1"},
     "catalog/deregister": {"Node": "other"},
+    "polder/import": {"Index": 1},
     "txn": [{"KV": {"Verb": "set", "Key": "other"}}],
 }
 

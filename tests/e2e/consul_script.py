@@ -203,7 +203,7 @@ KV = [
     *txn(("check-index", "t", {"Index": 1})),
     *txn(("cas", "u", VALUE), ("delete", "t", {}), ("delete-tree", "n", {})),
     *txn(("get", "u", {})),
-    *txn(*[("get", "u", {})] * 65),
+    *txn(*[("get", "u", {})] * 129),
     *get("kv/?recurse"),
 ]
 

@@ -22,7 +22,7 @@ NEEDS = {
     "public": "Authenticate Health/Check Health/List Health/Watch",
     "login": "MemberList Alarm Status AuthStatus UserGet RoleGet",
     "data": "Range RangeStream Txn Watch LeaseTimeToLive LeaseLeases Leader Observe",
-    "write": "Put DeleteRange Compact LeaseGrant LeaseRevoke LeaseKeepAlive Lock Unlock Campaign Proclaim Resign",
+    "write": "Put DeleteRange Compact LeaseGrant LeaseRevoke LeaseKeepAlive Lock Unlock Campaign Proclaim Resign Import/Write",
     "root": """MemberAdd MemberRemove MemberUpdate MemberPromote Defragment Hash HashKV Snapshot MoveLeader Downgrade AuthEnable
         AuthDisable UserAdd UserList UserDelete UserChangePassword UserGrantRole UserRevokeRole RoleAdd RoleList RoleDelete
         RoleGrantPermission RoleRevokePermission""",
@@ -65,7 +65,7 @@ def methods():
 
 def short(method):
     """A method's name in `NEEDS`."""
-    return method.split(".")[-1] if method.startswith("grpc.") else method.split("/")[1]
+    return method.split(".")[-1] if method.startswith(("grpc.", "polder.")) else method.split("/")[1]
 
 
 def channel(system, index, user):

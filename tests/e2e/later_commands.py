@@ -83,6 +83,53 @@ def streams(rng, has_references=True):
         yield from (words, ["XINFO", "GROUPS", "s"], ["XPENDING", "s", group], ["XRANGE", "s", "-", "+"])
 
 
+def claims(rng):
+    """One round of XREADGROUP with CLAIM. Entries are idle only where XCLAIM says so, each for a different time."""
+    yield ["XGROUP", "CREATE", "s", "g", 0, "MKSTREAM"]
+    last = 0
+    for minutes in rng.sample(range(10, 1000), COMMANDS_PER_ROUND):
+        consumer, entry = rng.choice("ab"), rng.randint(1, last + 1)
+        read = ["XREADGROUP", "GROUP", "g", consumer, "COUNT", rng.randint(0, 3), *rng.choice([[], [], ["NOACK"]])]
+        choices = [["XADD", "s", last + 1, "f", "v"]] * 3 + [["XACK", "s", "g", entry], ["XDEL", "s", entry]]
+        choices += [["XCLAIM", "s", "g", consumer, 0, entry, "IDLE", minutes * 60_000, "JUSTID"]] * 4
+        choices += [[*read, "CLAIM", rng.choice([300_000, 30_030_000, -1, "x"]), "STREAMS", "s", rng.choice(">>>0")]] * 4
+        words = rng.choice(choices)
+        last += words[0] == "XADD"
+        yield from (words, ["XINFO", "GROUPS", "s"], ["XPENDING", "s", "g"])
+
+
+def in_minutes(reply):
+    """The reply with the idle time of each entry that CLAIM returned in whole minutes."""
+    if not isinstance(reply, list):
+        return reply
+    if len(reply) == 4 and isinstance(reply[1], list) and isinstance(reply[2], int):
+        return [reply[0], reply[1], reply[2] // 60_000, reply[3]]
+    return [in_minutes(part) for part in reply]
+
+
+def blocked_claim(port):
+    """What a blocked consumer gets when another's entry becomes idle."""
+    with Connection(port) as client:
+        client.call("XADD", "jobs", 1, "f", "v")
+        client.call("XGROUP", "CREATE", "jobs", "g", 0)
+        client.call("XREADGROUP", "GROUP", "g", "crashed", "STREAMS", "jobs", ">")
+        return in_minutes(client.call("XREADGROUP", "GROUP", "g", "c", "BLOCK", 0, "CLAIM", 300, "STREAMS", "jobs", ">"))
+
+
+def last_field_events(port):
+    """The keyspace events when a hash's last field expires, and when the hash expires before it."""
+    with Connection(port) as client, Connection(port) as subscriber:
+        client.call("CONFIG", "SET", "notify-keyspace-events", "KA")
+        events = []
+        for key, key_ms, field_ms, last in (("fields", 600_000, 200, b"del"), ("whole", 200, 600_000, b"expired")):
+            subscriber.call("SUBSCRIBE", f"__keyspace@0__:{key}")
+            hash_commands = [("HSET", key, "a", 1), ("HPEXPIRE", key, field_ms, "FIELDS", 1, "a"), ("PEXPIRE", key, key_ms)]
+            client.pipeline([("MULTI",), *hash_commands, ("EXEC",)])
+            while not events or events[-1] != (key, last):
+                events.append((key, subscriber.read()[2]))
+        return events
+
+
 @contextmanager
 def reference(environment, program):
     """The port of a server from conda-forge."""
@@ -113,7 +160,7 @@ def play(port, commands):
         client.call("FLUSHALL")
         client.call("CONFIG", "SET", "notify-keyspace-events", "EAn")
         subscriber.call("PSUBSCRIBE", "__keyevent*")
-        replies = [repr(reply) for reply in client.pipeline(commands)]
+        replies = [repr(in_minutes(reply)) for reply in client.pipeline(commands)]
         client.call("SET", "end", 1)
         events = []
         while (event := subscriber.read()[2:]) != [b"__keyevent@0__:set", b"end"]:
@@ -176,6 +223,9 @@ def body(report):
             # Redis' MSETEX announces `expire` before `set`. Polder has the order of SET and of Valkey.
             compare(report, "strings as in Redis 8.8", (port, theirs), redis_strings, sorted)
             compare(report, "streams as in Redis 8.8", (port, theirs), streams)
+            compare(report, "XREADGROUP CLAIM as in Redis 8.8", (port, theirs), claims)
+            report.equal("a blocked CLAIM gets an entry that becomes idle", blocked_claim(port), blocked_claim(theirs))
+            report.equal("the events of a hash's last field", last_field_events(port), last_field_events(theirs))
         with reference("valkey-9.1", "valkey-server") as theirs:
             rows(report, (port, theirs), ["DELIFEQ", "MSETEX"])
             compare(report, "strings as in Valkey 9.1", (port, theirs), valkey_strings)

@@ -83,7 +83,7 @@ def status_command(report, system):
     status = system.status(0)
     report.equal("/status names every node", len(status["nodes"]), len(system.nodes))
     report.check("16 shards of the sharded namespace", len(system.shards("cluster")) == 16, json.dumps(status)[:300])
-    report.check("INFO speaks of Redis 7.2", b"redis_version:7.2" in ask(system.nodes[0].redis, "INFO", "server"))
+    report.check("INFO speaks of Redis 7.4", b"redis_version:7.4" in ask(system.nodes[0].redis, "INFO", "server"))
 
 
 def body(report):

@@ -344,7 +344,7 @@ def test_an_import_from_consul_copies_keys_and_services(system):
         assert target.get("kv/?keys", ns="imported") == []
         for _ in range(2):
             code, said = run_import(system, url, "imported")
-            assert (code, "Imported 45 keys, 3 instances" in said, "their locks: 1" in said) == (0, True, True), said
+            assert (code, "Imported 45 keys, 3 instances" in said, "their locks" in said) == (0, True, False), said
             assert keys(target, ns="imported") == keys(source)
         source.put("kv/app/0", b"changed")
         code, said = run_import(system, url, "imported")

@@ -24,6 +24,8 @@ use stdx::{Mono, NodeId, WallMs};
 pub struct ProcessInfo {
     /// Polder's version.
     pub version: &'static str,
+    /// The setting `versions.redis`.
+    pub redis_version: String,
     /// The operating system, as `uname` names it.
     pub os: String,
     /// Process ID.

@@ -344,6 +344,7 @@ fn gateway(config: &Config, users: Users, directory_status: &DirectoryStatus) ->
     let identity = directory_status.initial_members.values().flat_map(|directory| directory.to_le_bytes());
     let process = ProcessInfo {
         version: host::VERSION,
+        redis_version: config.versions.redis.clone(),
         os: platform::os_release().unwrap_or_default(),
         pid: std::process::id(),
         run_id: format!("{:016x}{:016x}{:08x}", entropy(), entropy(), entropy() as u32),

@@ -163,8 +163,8 @@ fn begin(spec: &KeySpec, args: &[Bytes]) -> Result<Option<usize>, InvalidKeys> {
 }
 
 /// The options of XREAD and XREADGROUP, and how many words each takes. STREAMS takes the rest.
-const READ_OPTIONS: [(&[u8], usize); 5] =
-    [(b"block", 2), (b"count", 2), (b"group", 3), (b"noack", 1), (b"streams", usize::MAX)];
+const READ_OPTIONS: [(&[u8], usize); 6] =
+    [(b"block", 2), (b"claim", 2), (b"count", 2), (b"group", 3), (b"noack", 1), (b"streams", usize::MAX)];
 
 /// The positions of these options. Their values are stepped over: a group or a consumer may be called as an option is.
 pub(crate) fn read_options(args: &[Bytes]) -> impl Iterator<Item = usize> {

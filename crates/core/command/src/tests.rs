@@ -100,6 +100,7 @@ fn keys_of_movable_commands_follow_the_words() {
     check("xread STREAMS a", None);
     check("xread BLOCK streams STREAMS a 0", Some(&[4]));
     check("xreadgroup COUNT 1 GROUP g streams streams a >", Some(&[7]));
+    check("xreadgroup GROUP g c CLAIM 5 STREAMS a >", Some(&[7]));
     check("xreadgroup GROUP streams group NOACK block 0 STREAMS streams a > >", Some(&[8, 9]));
     check("georadius k 1 2 3 m STORE d", Some(&[1, 7]));
     check("georadius k 1 2 3 m", Some(&[1]));

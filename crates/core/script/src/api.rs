@@ -7,8 +7,8 @@ use crate::{Sha, convert};
 use mlua::{Lua, MultiValue, Result, Table, Value};
 use std::sync::Arc;
 
-/// The release whose scripts run here.
-const VERSION: (&str, u32) = ("7.2.4", 0x0007_0204);
+/// The release whose scripts run here. No setting changes it, so that a script gives the same result on every node.
+const VERSION: (&str, u32) = ("7.4.0", 0x0007_0400);
 
 /// Constants of `redis`.
 const NUMBERS: [(&str, u32); 11] = [

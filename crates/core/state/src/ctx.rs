@@ -465,6 +465,11 @@ impl Ctx<'_> {
         }
         self.staging()?.touch_expired(name.db(), name.user());
         self.accesses().counters.expired.fetch_add(1, Relaxed);
+        if record.head.gone_ms() != record.head.expire_ms {
+            // The key ended with the last field of its hash, before a TTL of its own.
+            self.notify(Event::hash("hexpired"), name)?;
+            return self.notify(Event::generic("del"), name);
+        }
         self.notify(Event::EXPIRED, name)
     }
 

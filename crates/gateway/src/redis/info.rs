@@ -11,7 +11,6 @@ pub(crate) use replication::role;
 pub(crate) use report::{DataReport, KeyTotals, Report};
 
 use crate::context::Context;
-use crate::redis::commands::REDIS_VERSION;
 use crate::redis::namespaces::NamespaceView;
 use crate::redis::pubsub::Kind;
 use crate::redis::requester::Requester;
@@ -135,7 +134,7 @@ fn server(namespace: &NamespaceView, cx: Context<'_>, out: &mut String) {
     title(
         "Server",
         &[
-            ("redis_version", &REDIS_VERSION),
+            ("redis_version", &process.redis_version),
             ("redis_mode", &mode),
             ("polder_version", &process.version),
             ("polder_node", &cx.gateway.node.0),

@@ -40,7 +40,7 @@ fn commands_are_answered() {
     );
     assert_eq!(cluster.client(0).say("SET a 9"), "+OK");
     check(&mut c, &[("MULTI", "+OK"), ("GET a", "+QUEUED"), ("EXEC", "null-array"), ("GET a", "9")]);
-    assert!(c.say("HELLO 3 SETNAME me").starts_with("{server redis, version 7.2.4, proto :3, "));
+    assert!(c.say("HELLO 3 SETNAME me").starts_with("{server redis, version 7.4.0, proto :3, "));
     check(&mut c, &[("CLIENT GETNAME", "me"), ("GET nothing", "null")]);
     assert!(c.say("INFO keyspace").contains("db0:keys=2"));
     let (code, body) = http(cluster.ports[0].http, "/status");

@@ -12,6 +12,9 @@ use bytes::Bytes;
 use command::{Command, Reply};
 use std::time::Duration;
 
+const NEW_WITHOUT_GROUP: &str =
+    "ERR The > ID can be specified only when calling XREADGROUP using the GROUP <group> <consumer> option.";
+
 /// A parsed XREAD or XREADGROUP.
 pub(super) struct Request<'w> {
     /// Most entries per stream.
@@ -22,6 +25,8 @@ pub(super) struct Request<'w> {
     pub(super) group: Option<(&'w Bytes, &'w Bytes)>,
     /// Whether entries count as acknowledged at once.
     pub(super) no_ack: bool,
+    /// Pending entries that have been idle for this long are delivered before new ones (CLAIM).
+    pub(super) claim_idle_ms: Option<u64>,
     pub(super) keys: &'w [Bytes],
     /// For each key, the ID after which to read.
     pub(super) after: &'w [Bytes],
@@ -33,7 +38,7 @@ impl<'w> Request<'w> {
         let only_group = |option| {
             fail_with(format!("ERR The {option} option is only supported by XREADGROUP. You called XREAD instead."))
         };
-        let mut request = Request { count: u64::MAX, block: None, group: None, no_ack: false, keys: &[], after: &[] };
+        let mut request = Request { count: u64::MAX, block: None, group: None, no_ack: false, claim_idle_ms: None, keys: &[], after: &[] };
         let mut rest = &cmd.args[1..];
         loop {
             rest = match rest {
@@ -71,6 +76,13 @@ impl<'w> Request<'w> {
                     request.no_ack = true;
                     more
                 }
+                [word, ms, more @ ..] if is(word, "claim") => {
+                    if !for_group {
+                        return only_group("CLAIM");
+                    }
+                    request.claim_idle_ms = Some(min_idle_ms(ms)?);
+                    more
+                }
                 _ => return fail(SYNTAX),
             };
         }
@@ -91,6 +103,11 @@ fn timeout(word: &[u8]) -> Outcome<Option<Duration>> {
     milliseconds(ms as f64)
 }
 
+fn min_idle_ms(word: &[u8]) -> Outcome<u64> {
+    let Some(ms) = integer(word) else { return fail("ERR min-idle-time is not an integer or out of range") };
+    u64::try_from(ms).or_else(|_| fail("ERR min-idle-time must be a positive integer"))
+}
+
 pub(super) fn xread(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     let request = Request::parse(cmd)?;
     let mut after = Vec::with_capacity(request.keys.len());
@@ -99,15 +116,11 @@ pub(super) fn xread(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
         after.push(match &word[..] {
             b"$" => stream.map_or(Id::MIN, |s| s.meta.last),
             // The last entry; of an empty stream, the next one.
-b"+" => match stream {
-Some(stream) => stream.top(ctx)?.and_then(Id::prev).unwrap_or(stream.meta.last),
-None => Id::MIN,
-},
-b">" => {
-                return fail(
-                    "ERR The > ID can be specified only when calling XREADGROUP using the GROUP <group> <consumer> option.",
-                );
-            }
+            b"+" => match stream {
+                Some(stream) => stream.top(ctx)?.and_then(Id::prev).unwrap_or(stream.meta.last),
+                None => Id::MIN,
+            },
+            b">" => return fail(NEW_WITHOUT_GROUP),
             word => Id::arg(word)?,
         });
     }

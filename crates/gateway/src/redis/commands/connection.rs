@@ -8,9 +8,6 @@ use bytes::Bytes;
 use cluster::Layout;
 use command::{Command, Reply};
 
-/// The Redis version that is reported to clients.
-pub(crate) const REDIS_VERSION: &str = "7.2.4";
-
 const HELLO_WITHOUT_AUTH: Reply = Reply::error(
     "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO <proto> AUTH <user> <pass> \
      option can be used to authenticate the client and select the RESP protocol version at the same time",
@@ -107,7 +104,7 @@ impl<'a> Hello<'a> {
         let mode = if who.namespace.layout == Layout::Sharded { "cluster" } else { "standalone" };
         Reply::Map(vec![
             (text("server"), text("redis")),
-            (text("version"), text(REDIS_VERSION)),
+            (text("version"), text(cx.gateway.process.redis_version.as_str())),
             (text("proto"), Reply::Integer(resp.into())),
             (text("id"), number(who.id.client)),
             (text("mode"), text(mode)),

@@ -20,7 +20,7 @@ pub(super) use acl::{acl, password_change, required_password, user_change};
 pub(super) use client::{answer_client_query, kill_for, list_for, own_line, set_flag, set_info, unblock};
 pub(super) use cluster::{cluster, keys_of_slot, set_cluster_mode};
 pub(super) use config::{config_get, config_set};
-pub(super) use connection::{Hello, REDIS_VERSION, auth_words, login_words, ping, select, set_name};
+pub(super) use connection::{Hello, auth_words, login_words, ping, select, set_name};
 pub(super) use latency::latency;
 pub(super) use memory::memory;
 pub(super) use pause::{RECHECK_INTERVAL, is_paused_by, pause};

@@ -1,6 +1,6 @@
 //! `ROLE`, `TIME`, `DEBUG` and other small commands about the server.
 
-use super::{REDIS_VERSION, SYNTAX_ERROR, error, text, unsupported, wait};
+use super::{SYNTAX_ERROR, error, text, unsupported, wait};
 use crate::context::Context;
 use crate::redis::info;
 use crate::redis::info::Report;
@@ -17,7 +17,10 @@ pub(crate) fn server(namespace: &NamespaceView, command: &Command, cx: Context<'
         "config|rewrite" => Reply::error("ERR Polder does not write its configuration file; edit it and restart"),
         "role" => info::role(namespace, &[(cx.gateway.node, Report::collect(namespace.id, false, cx))], cx),
         // Clients look for "Redis ver.", with which Redis begins the last line.
-        "lolwut" => text(format!("Polder {}, as Redis ver. {REDIS_VERSION}\n", cx.gateway.process.version)),
+        "lolwut" => {
+            let process = &cx.gateway.process;
+            text(format!("Polder {}, as Redis ver. {}\n", process.version, process.redis_version))
+        }
         "replicaof" | "slaveof" => replica_of(&args[1], &args[2]),
         "time" => {
             let ms = cx.wall.0;

@@ -71,7 +71,7 @@ pub(in crate::table) const ROWS: &[Spec] = &[
         .syntax("[COUNT count] [BLOCK milliseconds] STREAMS key [key ...] id [id ...]").flags(&[Readonly, Blocking, Blocking])
         .keys(&[after("STREAMS", 1, -1, 2, &[Ro, Access])]),
     Spec::new("xreadgroup", Stream, -7, "5.0.0").doc("O(N), N entries returned.", "The entries of several streams that a group has not read, or those pending of a consumer.")
-        .syntax("GROUP group consumer [COUNT count] [BLOCK milliseconds] [NOACK] STREAMS key [key ...] id [id ...]").flags(&[Write, Blocking])
+        .syntax("GROUP group consumer [COUNT count] [BLOCK milliseconds] [CLAIM min-idle-time] [NOACK] STREAMS key [key ...] id [id ...]").flags(&[Write, Blocking])
         .keys(&[after("STREAMS", 4, -1, 2, &[Ro, Access])]),
     Spec::new("xrevrange", Stream, -4, "5.0.0").doc("O(N), N entries returned.", "The entries between two IDs, in reverse.")
         .syntax("key end start [COUNT count]").flags(&[Readonly]).keys(&[at(1, &[Ro, Access])]),

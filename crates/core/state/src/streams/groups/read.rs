@@ -12,6 +12,9 @@ use crate::streams::stream::Stream;
 use crate::wait::Wait;
 use bytes::Bytes;
 use command::{Command, Reply};
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
+use std::ops::ControlFlow;
 
 const IN_XREADGROUP: &str = " in XREADGROUP with GROUP option";
 
@@ -31,12 +34,15 @@ struct Delivery<'w> {
     meter: ReplyMeter,
     /// How many more pending entries fit into the effects limit.
     changes_left: u64,
-    /// When the earliest entry that a delay held back is due, in milliseconds since the epoch.
+    /// When the first entry becomes due that a delay or CLAIM's idle time held back, in milliseconds since the epoch.
     due_ms: Option<u64>,
 }
 
 /// Reading a consumer's history stops after this many entries that have reached their delivery limit.
 const EXHAUSTED_MAX: usize = 10_000;
+
+/// The shortest interval at which a blocked CLAIM looks for entries that became pending while it waited.
+const CLAIM_RECHECK_MIN_MS: u64 = 1_000;
 
 pub(super) fn xreadgroup(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     let request = Request::parse(cmd)?;
@@ -48,7 +54,7 @@ pub(super) fn xreadgroup(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
             return no_group(key, group, IN_XREADGROUP);
         };
         let from = from_arg(word)?;
-        if let From::History(_) = from {
+        if matches!(from, From::History(_)) || request.claim_idle_ms.is_some() {
             found.policy.check(ctx, key)?;
         }
         plan.push((place, key, from));
@@ -105,10 +111,7 @@ impl Delivery<'_> {
             let mut group = editor(&stream, ctx, key, group, IN_XREADGROUP)?;
             group.mark_seen(ctx, self.consumer)?;
             let entries = match from {
-                From::New => {
-                    let entries = self.deliver(ctx, &stream, &mut group)?;
-                    (!entries.is_empty()).then(|| entries.into_iter().map(entry::shown).collect())
-                }
+                From::New => Some(self.claim_and_deliver(ctx, &stream, &mut group)?).filter(|entries| !entries.is_empty()),
                 From::History(after) => Some(self.repeat(ctx, &stream, &mut group, after)?),
             };
             group.commit(ctx)?;
@@ -118,12 +121,62 @@ impl Delivery<'_> {
         Ok(found.into_iter().map(|(_, stream)| stream).collect())
     }
 
-    /// Delivers new entries, which become pending. Stops at the effects or reply limit; the next call delivers the rest.
-    fn deliver(&mut self, ctx: &mut Ctx<'_>, stream: &Stream, group: &mut Editor<'_>) -> Outcome<Vec<Entry>> {
-        let Some(from) = group.group.last.next() else { return Ok(Vec::new()) };
+    /// With CLAIM, idle pending entries come first, and every entry has its idle time and its earlier deliveries.
+    fn claim_and_deliver(&mut self, ctx: &mut Ctx<'_>, stream: &Stream, group: &mut Editor<'_>) -> Outcome<Vec<Reply>> {
+        let Some(idle_ms) = self.request.claim_idle_ms else {
+            return Ok(self.deliver(ctx, stream, group, self.request.count)?.into_iter().map(entry::shown).collect());
+        };
+        let mut entries = self.claim(ctx, stream, group, idle_ms)?;
+        let new = self.deliver(ctx, stream, group, self.request.count - entries.len() as u64)?;
+        entries.extend(new.into_iter().map(|entry| with_deliveries(entry, 0, 0)));
+        Ok(entries)
+    }
+
+    /// Takes over the group's entries that have been idle for `idle_ms`, longest idle first. Deleted entries stay pending.
+    /// Stops at the effects or reply limit.
+    fn claim(&mut self, ctx: &mut Ctx<'_>, stream: &Stream, group: &mut Editor<'_>, idle_ms: u64) -> Outcome<Vec<Reply>> {
+        let now_ms = ctx.env.now_ms;
+        // No waiter is woken when another consumer's entry becomes pending, so a blocked one looks again.
+        let (mut idle, mut due_ms) = (Vec::new(), now_ms.saturating_add(idle_ms.max(CLAIM_RECHECK_MIN_MS)));
+        // Pending entries are stored by ID, so the longest idle one can be anywhere.
+        stream.each_pending(ctx, &group.group, (Id::MIN, Id::MAX), false, |id, pending| {
+            if pending.idle_ms(now_ms) >= idle_ms {
+                idle.push(Reverse((pending.delivered_ms, id)));
+            } else {
+                due_ms = due_ms.min(pending.delivered_ms.saturating_add(idle_ms));
+            }
+            ControlFlow::Continue(())
+        })?;
+        self.due_ms = self.due_ms.into_iter().chain([due_ms]).min();
+        let (mut idle, mut claimed) = (BinaryHeap::from(idle), Vec::new());
+        while (claimed.len() as u64) < self.request.count && self.changes_left > 0 {
+            let Some(Reverse((_, id))) = idle.pop() else { break };
+            let (Some(old), Some(words)) = (group.pending(ctx, id)?, stream.entry(ctx, id)?) else { continue };
+            let count = old.count.saturating_add(1);
+            if !group.group.policy.allows(count) {
+                group.dead_letter(ctx, id, &old)?;
+            } else if entry::fits(&mut self.meter, &words) {
+                let pending = Pending { delivered_ms: now_ms, count, consumer: self.consumer.clone() };
+                group.put_pending(ctx, id, Some(&old), &pending)?;
+                claimed.push(with_deliveries((id, words), old.idle_ms(now_ms), old.count));
+            } else {
+                break;
+            }
+            self.changes_left -= 1;
+        }
+        if !claimed.is_empty() {
+            group.mark_active(ctx, self.consumer)?;
+        }
+        Ok(claimed)
+    }
+
+    /// Delivers up to `count` new entries, which become pending. Stops at the effects or reply limit; the next call
+    /// delivers the rest.
+    fn deliver(&mut self, ctx: &mut Ctx<'_>, stream: &Stream, group: &mut Editor<'_>, count: u64) -> Outcome<Vec<Entry>> {
+        let Some(from) = group.group.last.next().filter(|_| count > 0) else { return Ok(Vec::new()) };
         let to = group.group.policy.due_up_to(ctx.env.now_ms);
         let keeps = !self.request.no_ack;
-        let count = if keeps { self.request.count.min(self.changes_left) } else { self.request.count };
+        let count = if keeps { count.min(self.changes_left) } else { count };
         let (entries, _) = entry::up_to(stream, ctx, (from, to), false, count, &mut self.meter)?;
         if entries.is_empty() && to < Id::MAX && self.request.block.is_some() {
             let held_back = stream.first_from(ctx, from)?.map(|id| group.group.policy.due_ms(id));
@@ -205,6 +258,13 @@ impl Delivery<'_> {
         }
         Ok(history)
     }
+}
+
+/// An entry as CLAIM returns it.
+fn with_deliveries((id, words): Entry, idle_ms: u64, deliveries: u64) -> Reply {
+    let number = |n: u64| Reply::Integer(i64::try_from(n).unwrap_or(i64::MAX));
+    let words = Reply::Array(words.into_iter().map(Reply::Bulk).collect());
+    Reply::Array(vec![id.reply(), words, number(idle_ms), number(deliveries)])
 }
 
 /// A consumer's pending entries, read for redelivery.
