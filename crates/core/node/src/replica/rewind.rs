@@ -53,7 +53,7 @@ impl Rewind {
 
     fn is_ahead<R>(&self, cx: &Context<'_, R>) -> bool {
         let handle = cx.handle();
-        handle.time.needs_rewind(cx.wall, cx.state.applied.stamp_ms)
+        handle.time.needs_rewind(cx.now, cx.wall, cx.state.applied.stamp_ms, feed::is_site(handle))
             && cx.now >= self.not_before
             && handle.map().is_none_or(|map| map.cluster_version.allows(Feature::ClockRewinds))
             // Slots that arrive bring the time of their former shard.

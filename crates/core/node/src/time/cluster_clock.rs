@@ -252,8 +252,10 @@ impl ClusterClock {
         }
         if !self.status.is_confirmed() {
             let earliest = clocks.iter().map(|clock| clock.high).fold(self.status.cluster.0, i64::min);
-            // A clock that is behind both the log and another clock is outvoted.
-            let confirmed = clocks.iter().map(|clock| clock.low.min(logged.0));
+            // A clock that is behind both the past and another clock is outvoted. The saved time comes first, because a shard
+            // that needs no other node may have logged that other clock's time.
+            let past = self.status.known.map_or(logged, |known| known.earliest);
+            let confirmed = clocks.iter().map(|clock| clock.low.min(past.0));
             self.status.cluster = WallOffset(confirmed.fold(earliest, i64::max));
         }
         !clocks.is_empty() && clocks.len() == members && clocks.iter().all(|clock| self.is_precise(*clock))

@@ -60,11 +60,14 @@ impl ShardTime {
         !self.is_unchecked.load(Acquire)
     }
 
-    /// Whether a majority of clocks is far behind the shard's time.
-    pub(crate) fn needs_rewind(&self, wall: WallMs, stamp_ms: u64) -> bool {
+    /// Whether a majority of clocks is far behind the shard's time. A site deletes nothing by its time, so it needs no majority, but only
+    /// a time that is not before the saved one.
+    pub(crate) fn needs_rewind(&self, now: Mono, wall: WallMs, stamp_ms: u64, is_site: bool) -> bool {
+        let is_possible =
+            || self.earliest.lock().is_some_and(|(earliest, _)| earliest.wall(now).0 <= wall.0 + REWIND_ABOVE_MS);
         self.read_ms(wall, stamp_ms).saturating_sub(wall.0) > REWIND_ABOVE_MS
             && wall >= PLAUSIBLE_FROM
-            && !self.is_disputed.load(Acquire)
+            && (!self.is_disputed.load(Acquire) || is_site && self.is_checked() && is_possible())
     }
 
     /// `None` unless the shard's time may be far ahead of the true time.

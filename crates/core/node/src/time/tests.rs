@@ -11,14 +11,20 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 struct Members {
     clocks: Vec<ClusterClock>,
     now: Mono,
+    /// How far the latest stamp in their logs is ahead.
+    logged_s: i64,
 }
 
 impl Members {
     fn new(count: u64) -> Members {
-        Members { clocks: (0..count).map(|id| ClusterClock::new(NodeId(id), TIMEOUT)).collect(), now: Mono(0) }
+        Members {
+            clocks: (0..count).map(|id| ClusterClock::new(NodeId(id), TIMEOUT)).collect(),
+            now: Mono(0),
+            logged_s: -60,
+        }
     }
 
-    /// Runs the first nodes for three seconds, with clocks that are ahead by these seconds. Their logs end a minute ago.
+    /// Runs the first nodes for three seconds, with clocks that are ahead by these seconds.
     /// Returns each one's state, and the error of its cluster time in seconds.
     fn run(&mut self, ahead_s: &[i64]) -> Vec<(ClockState, i64)> {
         let members: Vec<_> = (0..self.clocks.len() as u64).map(NodeId).collect();
@@ -26,7 +32,7 @@ impl Members {
             self.now = self.now + Duration::from_millis(100);
             for (at, ahead) in ahead_s.iter().enumerate() {
                 let machine = WallOffset(TRUE_US + ahead * 1_000_000);
-                self.clocks[at].update(self.now, machine, &members, || WallOffset(TRUE_US - 60_000_000));
+                self.clocks[at].update(self.now, machine, &members, || WallOffset(TRUE_US + self.logged_s * 1_000_000));
                 let clocks = Some(self.clocks[at].clocks(self.now));
                 let sample = Sample { clocks, echo: self.now, held: Duration::ZERO, received: self.now };
                 (0..ahead_s.len()).filter(|to| *to != at).for_each(|to| self.clocks[to].record(members[at], sample));
@@ -133,6 +139,25 @@ fn starting_nodes_that_disagree_are_never_ahead() {
     let mut members = Members::new(3);
     assert_eq!(members.run(&[-HOUR_S, 0]), [(Estimated, -60); 2], "nor behind the log");
     assert_eq!(members.run(&[-HOUR_S, 0, 0]), [(Synchronised, 0); 3]);
+}
+
+#[test]
+fn a_wrong_clock_is_not_confirmed_by_its_own_stamps() {
+    let mut members = Members { logged_s: HOUR_S, ..Members::new(3) };
+    let rebooted = KnownTime { earliest: WallOffset(TRUE_US - 90_000_000), is_exact: false };
+    members.clocks.iter_mut().for_each(|clock| clock.recall(rebooted));
+    members.run(&[HOUR_S]);
+    assert_eq!(members.run(&[HOUR_S, 0]), [(Estimated, 0); 2]);
+    assert_eq!(members.run(&[-HOUR_S, 0]), [(Estimated, -90); 2], "nor is it behind the saved time");
+}
+
+#[test]
+fn only_a_site_is_rewound_without_a_majority() {
+    let (time, now_ms) = (ShardTime::default(), TRUE_US as u64 / 1000);
+    time.set_trust(Some(Mono(0)), false);
+    time.set_earliest(Some((WallOffset(TRUE_US), Mono(0))));
+    let rewinds = |wall_ms, is_site| time.needs_rewind(Mono(0), WallMs(wall_ms), now_ms + 60_000, is_site);
+    assert_eq!([rewinds(now_ms, true), rewinds(now_ms, false), rewinds(now_ms - 60_000, true)], [true, false, false]);
 }
 
 #[test]

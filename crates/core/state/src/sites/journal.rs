@@ -157,6 +157,7 @@ pub(crate) fn run_command(ctx: &mut Ctx<'_>, row: &Row, cmd: &Command) -> Outcom
     cmd.check_merges(progress.membership.allows_conditions).map_err(Stop::Reply)?;
     let names_its_cells = matches!(cmd.spec.group, Group::String | Group::Hash) || cmd.spec.has(Trait::NamesItsCells);
     let doubts_expiry = progress.branches.doubts_deadlines || unconfirmed.is_some();
+    unconfirmed.map_or(Ok(()), |time| time.check_sources(ctx, cmd))?;
     let is_guarded = !names_its_cells || cmd.size_bytes() > SMALL_COMMAND_BYTES || doubts_expiry;
     let setting = setting.map(|which| settings::read(ctx, which).map(|before| (which, before))).transpose()?;
     if is_guarded {

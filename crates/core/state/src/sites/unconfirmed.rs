@@ -1,15 +1,16 @@
 //! Writes in a site whose time no other site has confirmed.
 //!
 //! After a reboot, a cut-off site cannot tell its downtime from an error of its clock. Hiding a key too early is undone when the clock
-//! is corrected. An `INCR` or `HSET` that took the key for absent would replace it in all sites, so it is refused.
+//! is corrected. A write that took the key for absent would spread that error to all sites, so it is refused.
 
 use super::cells::KeyCells;
 use super::journal::Edit;
 use crate::ctx::Ctx;
+use crate::records::Name;
 use crate::reply::{Outcome, fail};
-use command::Command;
+use command::{Command, Group, KeyFlag, KeyUse};
 
-const UNCONFIRMED_EXPIRY: &str = "TRYAGAIN this key has expired only by a clock that no other site has confirmed; nothing was written, retry later or replace the key with SET or DEL";
+const UNCONFIRMED_EXPIRY: &str = "TRYAGAIN this key has expired only by a clock that no other site has confirmed; this command wrote nothing, retry later";
 
 /// How far a shard's time may be ahead of the true time.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -21,13 +22,26 @@ pub struct UnconfirmedTime {
 }
 
 impl UnconfirmedTime {
-    /// Fails if the command has created a key that may still be alive, unless it would have replaced that one too.
+    /// Fails if a write would read or change a key that may still be alive.
+    pub(super) fn check_sources(self, ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome<()> {
+        let is_read = |key: &KeyUse| key.flags.iter().any(|flag| matches!(flag, KeyFlag::Ro | KeyFlag::Rw));
+        cmd.spec.key_uses(&cmd.args).unwrap_or_default().into_iter().filter(is_read).try_for_each(|key| {
+            let name = ctx.name(&cmd.args[key.position])?;
+            self.check_key(ctx, &name)
+        })
+    }
+
+    /// Fails if the command has created a key that may still be alive, unless it is a plain `SET`.
     pub(super) fn check(self, ctx: &mut Ctx<'_>, cmd: &Command, edit: &Edit) -> Outcome<()> {
-        let is_blind = edit.replaces_key() && cmd.check_merges(false).is_ok();
+        let is_blind = cmd.spec.group == Group::String && edit.replaces_key() && cmd.check_merges(false).is_ok();
         if is_blind || !edit.is_deleted || ctx.get(edit.name.record())?.is_none() {
             return Ok(());
         }
-        let (now_ms, cells) = (ctx.env.now_ms, KeyCells::of_key(ctx, &edit.name)?);
+        self.check_key(ctx, &edit.name)
+    }
+
+    fn check_key(self, ctx: &mut Ctx<'_>, name: &Name) -> Outcome<()> {
+        let (now_ms, cells) = (ctx.env.now_ms, KeyCells::of_key(ctx, name)?);
         let Some(at_ms) = cells.visible().and(cells.head.deadline()) else { return Ok(()) };
         let is_measured = (self.since_ms..=at_ms).contains(&cells.head.deadline_time());
         if (now_ms.saturating_sub(self.lead_ms)..now_ms).contains(&at_ms) && !is_measured {

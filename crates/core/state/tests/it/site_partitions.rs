@@ -164,6 +164,10 @@ fn a_site_with_an_unconfirmed_clock_replaces_no_live_key() {
         ("SET k 5", "INCR k"),
         ("SADD k a", "SADD k b"),
         ("SET k v", "SET k w KEEPTTL"),
+        ("SADD k a", "SUNIONSTORE k k other"),
+        ("SADD k a", "SUNIONSTORE other k"),
+        ("SET k v", "COPY lasting k"),
+        ("HSET k a 1 b 2", "HDEL k a"),
     ];
     for ((creation, write), is_swept) in keys.into_iter().flat_map(|key| [(key, false), (key, true)]) {
         let mut sites = Sites::new();
@@ -176,6 +180,7 @@ fn a_site_with_an_unconfirmed_clock_replaces_no_live_key() {
         sites.0[US].env.now_ms += 2 * HOUR_MS;
         let time = UnconfirmedTime { lead_ms: 2 * HOUR_MS, since_ms: sites.0[US].env.now_ms };
         sites.0[US].lead(|_, on, _| on.overlay.unconfirmed_time = Some(time));
+        sites.run(US, "SET lasting v");
         sites.run(US, "SET window 7 EX 1");
         sites.wait(3_000);
         sites.exchange(if is_swept { &[US] } else { &[] });
