@@ -286,10 +286,10 @@ def refusals(report, system):
     """Replicas, and mistakes in the command line."""
     port, folder = system.nodes[0].redis, system.data / "out"
     with Connection(port) as connection:
-        handshake = connection.call("REPLCONF", "listening-port", 6380, "capa", "eof", "capa", "psync2")
+        handshake = connection.call("REPLCONF", "listening-port", 6380, "capa", "psync2")
         refused = [error_of(connection.call, *words) for words in (["PSYNC", "?", "-1"], ["SYNC"])]
-        got = (handshake, ["no replication stream" in text for text in refused], connection.call("PING"))
-        report.equal("a replica is refused with the reason", got, ("OK", [True, True], "PONG"))
+        got = (handshake, ["capa eof" in text for text in refused], connection.call("PING"))
+        report.equal("a replica that needs the size is refused with the reason", got, ("OK", [True, True], "PONG"))
     folder.mkdir()
     path, http = folder / "dump.rdb", ["--http", f"127.0.0.1:{system.nodes[0].http}"]
     path.write_text("precious")

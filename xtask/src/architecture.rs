@@ -247,6 +247,7 @@ fn is_shell(name: &str) -> bool {
 const TEST_EDGES: &[(&str, &str, &str)] = &[
     ("shredding", "command", "its tests drive the real evaluator"),
     ("shredding", "etcd", "its tests drive the real evaluator"),
+    ("state", "protocol", "a second evaluator runs the replication stream"),
     ("state", "workload", "the evaluator is compared with the reference model that judges real clusters"),
     ("polder", "etcd", "its tests are an etcd client"),
     ("polder", "tonic", "its tests are an etcd client"),

@@ -99,6 +99,8 @@ pub struct Gateway {
     pub latency: LatencyEvents,
     /// The connections in `MONITOR` mode.
     pub monitors: Monitors,
+    /// The clients that get a replication stream.
+    pub external_replicas: crate::ExternalReplicas,
     /// When the process started.
     pub started: Mono,
     /// The timeout of a request.
@@ -144,6 +146,7 @@ impl Gateway {
             calls: AtomicU64::new(crate::etcd::FIRST_CALL),
             latency: LatencyEvents::default(),
             monitors: Monitors::default(),
+            external_replicas: Default::default(),
             started,
             request_timeout_ms,
             leader_wait_ms,

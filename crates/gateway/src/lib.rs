@@ -29,8 +29,8 @@ pub use metrics::{ErrorKind, Protocol, RequestCounts, RequestLabels, RequestMetr
 pub use metrics::{HotRates, HotSpots, SampledKey};
 pub use redis::{
     Action, Blocked, Call, Changed, Client, ClientKind, Clients, ConnectionHandle, ConnectionState, DeferredCommand,
-    DeferredEffects, Delivered, ExportRequest, Filter, Finish, Flush, Gather, LatencyEvents, LocalStats, LoginAttempt,
-    Monitors, Outcome, PausedCommand, PeerLinks, PeerSender, Pipeline, Port, Profile, Review, Settings, Stats, Verdict,
-    pubsub, tracking,
+    DeferredEffects, Delivered, ExportRequest, ExternalReplica, ExternalReplicas, Filter, Finish, Flush, Gather,
+    LatencyEvents, LocalStats, LoginAttempt, Monitors, Outcome, PausedCommand, PeerLinks, PeerSender, Pipeline, Port,
+    Profile, ReplicaRequest, Review, Settings, Stats, Verdict, pubsub, tracking,
 };
 pub use routing::{Answer, RequestPath, crosses_zones, zone_crossings};

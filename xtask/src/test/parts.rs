@@ -218,6 +218,7 @@ pub const PARTS: &[Part] = &[
     gate("restore", Py("restore"), &[PythonClients, Binary], "restores into a namespace and a new cluster; refusals, kills, revisions"),
     gate("shredding", Py("shredding"), &[PythonClients, Binary], "an erased subject is in no backup and no restore; regions bind backups"),
     gate("rollback", Cases("test_rollback.py"), &[PythonClients, Etcd, Binary], "revocations outlive a rollback; a copy escapes a retention rule"),
+    gate("replicas", Cases("test_replicas.py"), &[Redis72, Redis88, Valkey91, PythonClients, Binary], "Redis and Valkey follow a namespace through kills, resizes and breaks"),
     gate("same-answers", Cases("test_same_answers.py"), &[Valkey91, PythonClients, Binary], "uneven data, scripts and messages on one shard and on eight, beside Valkey"),
     gate("growth", Cases("test_growth.py"), &[PythonClients, Binary], "a `single` namespace grows, shrinks and stays one server, with the other features on"),
     gate("grown-trouble", Cases("test_grown_trouble.py"), &[PythonClients, Binary], "expiry, a dead shard and uneven shards harm no other request of a grown namespace"),

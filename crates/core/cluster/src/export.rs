@@ -13,6 +13,8 @@ pub enum ExportStep {
         shards: Vec<ExportedShard>,
         /// What to write.
         options: ExportOptions,
+        /// Whether to send each snapshot's outline first. Needs `Feature::ReplicationStreams`.
+        has_outlines: bool,
     },
     /// Asks for the piece with this number. Numbers start at 0, and the latest one may be asked for again.
     Read(u64),

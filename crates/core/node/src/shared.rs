@@ -3,6 +3,7 @@
 use crate::extent::Extent;
 use crate::known_long::KnownLong;
 use crate::local::Local;
+use crate::log_holds::LogHolds;
 use crate::recent_messages::RecentMessages;
 use crate::replica::WaitReason;
 use crate::requested_check::RequestedCheck;
@@ -56,6 +57,8 @@ pub struct ShardHandle {
     is_tracked: Arc<AtomicBool>,
     /// Shared in the same way.
     leader_history: Arc<LeaderHistory>,
+    /// What replication streams need of the local replica's log.
+    pub log_holds: LogHolds,
     /// The time by which its keys expire.
     pub time: ShardTime,
     /// The latest requested consistency check that the local replica has seen.
@@ -167,6 +170,7 @@ impl ShardHandle {
             safe_time: SafeTime::default(),
             known_long: Arc::default(),
             archived: Mutex::default(),
+            log_holds: LogHolds::default(),
             awake_until: AtomicU64::new(0),
             script_until: AtomicU64::new(0),
             messages: RecentMessages::default(),

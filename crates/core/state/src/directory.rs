@@ -64,6 +64,12 @@ impl Default for Directory {
 #[derive(Clone, Debug)]
 pub(crate) struct Keyspaces(Arc<Vec<u32>>);
 
+impl Default for Keyspaces {
+    fn default() -> Keyspaces {
+        Keyspaces(Arc::new((0..DATABASES.into()).collect()))
+    }
+}
+
 impl Keyspaces {
     /// One more than the highest database that has ever held a key, and at least `DATABASES`.
     pub(crate) fn databases(&self) -> u16 {
@@ -213,7 +219,7 @@ impl Directory {
 
 /// The mapping in `view`. Records of out-of-range databases are ignored, so that they cannot make a shard unreadable.
 pub(crate) fn read_directory(view: &dyn View) -> Result<Keyspaces, EngineError> {
-    let mut out = Keyspaces(Arc::new((0..DATABASES.into()).collect()));
+    let mut out = Keyspaces::default();
     let (start, end) = directory_range();
     let mut bad = false;
     view.scan(&start, &end, &mut |key, value| {

@@ -9,7 +9,7 @@ use crate::directory::Directory;
 use crate::env::{Env, Layout};
 use crate::members::Members as _;
 use crate::rdb::{ChunkWriter, kind};
-use crate::records::{self, KeyBuf, Kind, Name, Record, Type, damaged};
+use crate::records::{self, KeyBuf, Kind, Name, Part, Record, Type, damaged};
 use crate::reply::{Outcome, Stop, shown};
 use crate::{hashes, lists, read, scripting, sets, split, streams, strings, zsets};
 use bytes::Bytes;
@@ -93,14 +93,12 @@ impl<'a> ShardExport<'a> {
     /// # Errors
     /// Also if the target cannot hold the data.
     pub fn check(&self) -> Result<u64, ExportError> {
-        if self.options.target.format != RdbFormat::Valkey80 {
-            let needs_valkey =
-                |code: &[u8]| code.windows(VALKEY_REGISTRATION.len()).any(|at| at == VALKEY_REGISTRATION);
-            if let Some(code) = self.read(|ctx| scripting::library_codes(ctx))?.iter().find(|code| needs_valkey(code)) {
-                return Err(ExportError::ValkeyLibrary(shown(
-                    code.split(|byte| *byte == b'\n').next().unwrap_or_default(),
-                )));
-            }
+        if self.options.target.format != RdbFormat::Valkey80
+            && let Some(code) = self.read(|ctx| scripting::library_codes(ctx))?.iter().find(|code| needs_valkey(code))
+        {
+            return Err(ExportError::ValkeyLibrary(shown(
+                code.split(|byte| *byte == b'\n').next().unwrap_or_default(),
+            )));
         }
         if !self.options.keys {
             return Ok(0);
@@ -137,12 +135,40 @@ impl<'a> ShardExport<'a> {
         self.read(|ctx| each_key(ctx, |ctx, name, record| write_key(ctx, name, record, options, out).map(Continue)))
     }
 
+    /// Visits the records that a [`Translator`](crate::replication::Translator) needs in order to go on from this snapshot.
+    ///
+    /// # Errors
+    /// As `new`.
+    pub fn outline(&self, mut visit: impl FnMut(&[u8], &[u8])) -> Result<(), ExportError> {
+        self.read(|ctx| {
+            for kind in [Kind::Directory, Kind::Garbage, Kind::Library] {
+                visit_prefix(ctx, &[kind as u8], &mut visit)?;
+            }
+            each_key(ctx, |ctx, name, record| {
+                let Some(home) = record.home()? else { return Ok(Continue(())) };
+                let mut value = Vec::new();
+                records::write_value(&mut value, record.head, &[&record.body]);
+                visit(name.record(), &value);
+                if record.head.kind == Type::Stream {
+                    let stream = records::sub_prefix(name.keyspace(), home.slot, home.version);
+                    visit_prefix(ctx, &records::sub_key(&stream, Part::Group, &[]), &mut visit)?;
+                }
+                Ok(Continue(()))
+            })
+        })
+    }
+
     fn read<T>(&self, work: impl FnOnce(&mut Ctx<'_>) -> Outcome<T>) -> Result<T, ExportError> {
         work(&mut read::reader(self.view, &self.directory, self.env, &mut Rng::new(0))).map_err(|stop| match stop {
             Stop::Engine(error) => error.into(),
             Stop::Reply(reply) => damaged(&format!("a record cannot be exported: {reply:?}")).into(),
         })
     }
+}
+
+/// Whether only Valkey loads a library with this code.
+pub(crate) fn needs_valkey(code: &[u8]) -> bool {
+    code.windows(VALKEY_REGISTRATION.len()).any(|at| at == VALKEY_REGISTRATION)
 }
 
 /// Visits the records of a range. `visit` runs between scans, so it may read other records.
@@ -170,6 +196,14 @@ pub(crate) fn each_record(
         let Some(next) = next else { return Ok(Continue(())) };
         start = next;
     }
+}
+
+fn visit_prefix(ctx: &Ctx<'_>, prefix: &[u8], visit: &mut impl FnMut(&[u8], &[u8])) -> Outcome<()> {
+    let visited = each_record(ctx, records::collection_range(prefix), |key, value| {
+        visit(key, value);
+        Ok(Continue(()))
+    });
+    visited.map(drop)
 }
 
 /// Visits the unexpired keys in the slots that the shard holds. Slots that a split gave away may still have records.

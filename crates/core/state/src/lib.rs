@@ -26,6 +26,7 @@ pub mod export;
 pub mod merge;
 pub mod rdb;
 pub mod records;
+pub mod replication;
 pub mod restore;
 pub mod sites;
 pub mod split;

@@ -87,10 +87,17 @@ pub fn held(view: &dyn View) -> Result<Option<SlotRange>, EngineError> {
 /// # Errors
 /// As `held`.
 pub fn given(view: &dyn View) -> Result<Option<Given>, EngineError> {
-    read_record(view, &GIVEN_KEY, |r| {
+    view.get(&GIVEN_KEY)?.map_or(Ok(None), |value| given_after(&GIVEN_KEY, &value))
+}
+
+/// The slots that a put gives away, if its key is `GIVEN_KEY`.
+pub(crate) fn given_after(key: &[u8], value: &Bytes) -> Result<Option<Given>, EngineError> {
+    let read = |r: &mut Reader| {
         let to = ShardId(u32::try_from(r.varint()?).map_err(|_| DecodeError::Malformed("a shard"))?);
-        Ok(Given { to, last: Mark::read(r)?, slots: read_slots(r)? })
-    })
+        Ok::<_, DecodeError>(Given { to, last: Mark::read(r)?, slots: read_slots(r)? })
+    };
+    let given = (*key == GIVEN_KEY).then(|| read(&mut Reader::new(value.clone())));
+    given.transpose().map_err(|_| damaged("a record about a split does not decode"))
 }
 
 /// Whether the shard has logged that it will never give slots to shard `from`.

@@ -40,7 +40,7 @@ pub enum Action {
     /// Run this read from its snapshot; its result is the reply.
     Long(Box<SnapshotRead>),
     /// Send an RDB file after the replies to earlier commands, and then close the connection.
-    Export(ExportRequest),
+    Export(Box<ExportRequest>),
 }
 
 impl Action {

@@ -83,7 +83,13 @@ impl World {
                 (ShardId(*id), Arc::new(handle))
             })
             .collect();
-        let process = ProcessInfo { version: "0.1.0", redis_version: "7.4.0".into(), port: 6379, cluster_port: 7379, ..ProcessInfo::default() };
+        let process = ProcessInfo {
+            version: "0.1.0",
+            redis_version: "7.4.0".into(),
+            port: 6379,
+            cluster_port: 7379,
+            ..ProcessInfo::default()
+        };
         let settings = Settings::new(12, 1 << 20, "127.0.0.1", 6379);
         let gateway = Gateway::new(NodeId(1), process, settings, Users::default(), now, 5000, 1000);
         let mut world = World {

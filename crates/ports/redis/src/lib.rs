@@ -1,7 +1,7 @@
 //! The Redis ports: accepting connections, one task for each, and closing idle or stalled ones.
 //!
 //! A connection is a state machine without I/O (`redis-connection`). Its `task` owns the socket, and its `shell` leads to the node.
-//! `export` produces RDB files. The HTTP data API
+//! `export` produces RDB files, and `replication` the changes that follow one for a Redis replica. The HTTP data API
 //! runs its commands through the same connection ([`run_batch`]).
 //!
 //! Invariants: replies leave in command order. No connection is served before this node knows the users. A connection's requests
@@ -10,6 +10,7 @@
 //! Not here: the wire format (`protocol`), authorising and routing commands (`gateway`), and what a command does (`state`).
 
 mod export;
+mod replication;
 mod shell;
 mod task;
 

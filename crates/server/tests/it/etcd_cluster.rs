@@ -33,10 +33,15 @@ fn every_node_has_long_ranges_read_beside_the_workers() {
     let long =
         || ports.iter().map(|port| metric(*port, "polder_long_range_duration_seconds_count").unwrap()).sum::<f64>();
     let first = |key: &str, end: &str| json!({ "key": BASE64_STANDARD.encode(key), "range_end": BASE64_STANDARD.encode(end), "limit": 1 });
-    for port in &ports {
-        assert_eq!(insist(*port, "kv/range", &first("k7/", "k70"))["count"], "128");
-    }
-    assert_eq!(long(), 0.0);
+    let read_short_ranges =
+        || ports.iter().for_each(|port| assert_eq!(insist(*port, "kv/range", &first("k7/", "k70"))["count"], "128"));
+    read_short_ranges();
+    // A scrape counts the keys once for each revision, which is a long range too.
+    let has_counted = |port: &u16| metric(*port, "etcd_debugging_mvcc_keys_total") == Some(10_240.0);
+    eventually("every node has counted the keys", || ports.iter().all(has_counted));
+    let counts = long();
+    read_short_ranges();
+    assert_eq!(long(), counts);
     for port in &ports {
         let before = long();
         // A leader that has no lease leaves it to its worker.

@@ -114,6 +114,8 @@ impl Feature {
     pub const ScriptConditions: Feature = Feature::Version26;
     /// Imports into etcd namespaces that keep their revisions.
     pub const OrderedImports: Feature = Feature::Version26;
+    /// Redis replicas: the calls that read logs, and the entries by which they insert into lists.
+    pub const ReplicationStreams: Feature = Feature::Version26;
     /// Merges of the shards of a site.
     pub const SiteMerges: Feature = Feature::Version26;
     /// Join tokens that replace a member.

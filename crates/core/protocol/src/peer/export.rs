@@ -12,13 +12,14 @@ mod tag {
     pub(super) const READ: u8 = 2;
     pub(super) const KEEP_ALIVE: u8 = 3;
     pub(super) const CLOSE: u8 = 4;
+    pub(super) const OPEN_WITH_OUTLINES: u8 = 5;
 }
 
 impl Wire for ExportStep {
     fn put(&self, out: &mut Vec<u8>) {
         match self {
-            ExportStep::Open { shards, options } => {
-                (tag::OPEN, *options).put(out);
+            ExportStep::Open { shards, options, has_outlines } => {
+                (if *has_outlines { tag::OPEN_WITH_OUTLINES } else { tag::OPEN }, *options).put(out);
                 shards.put(out);
             }
             ExportStep::Read(number) => (tag::READ, *number).put(out),
@@ -29,7 +30,11 @@ impl Wire for ExportStep {
 
     fn read(r: &mut Reader) -> Result<ExportStep, DecodeError> {
         Ok(match r.u8()? {
-            tag::OPEN => ExportStep::Open { options: ExportOptions::read(r)?, shards: Vec::read(r)? },
+            kind @ (tag::OPEN | tag::OPEN_WITH_OUTLINES) => ExportStep::Open {
+                options: ExportOptions::read(r)?,
+                shards: Vec::read(r)?,
+                has_outlines: kind != tag::OPEN,
+            },
             tag::READ => ExportStep::Read(u64::read(r)?),
             tag::KEEP_ALIVE => ExportStep::KeepAlive,
             tag::CLOSE => ExportStep::Close,
@@ -73,8 +78,10 @@ mod tests {
     fn golden_bytes() {
         let shard = ExportedShard { shard: ShardId(4), slots: SlotRange { start: 5, end: 6 }, index: 9 };
         let options = ExportOptions { functions: false, ..ExportOptions::default() };
-        let golden: [(ExportStep, &[u8]); 4] = [
-            (ExportStep::Open { shards: vec![shard], options }, &[1, 3, b'a', b'n', b'y', 1, 0, 0, 1, 4, 9, 5, 6]),
+        let open = |has_outlines| ExportStep::Open { shards: vec![shard], options, has_outlines };
+        let golden: [(ExportStep, &[u8]); 5] = [
+            (open(false), &[1, 3, b'a', b'n', b'y', 1, 0, 0, 1, 4, 9, 5, 6]),
+            (open(true), &[5, 3, b'a', b'n', b'y', 1, 0, 0, 1, 4, 9, 5, 6]),
             (ExportStep::Read(7), &[2, 7]),
             (ExportStep::KeepAlive, &[3]),
             (ExportStep::Close, &[4]),

@@ -13,6 +13,7 @@ mod counter;
 mod expire;
 mod order;
 mod reader;
+mod replicate;
 mod schedule;
 mod stored;
 mod writer;
@@ -28,6 +29,8 @@ use crate::records::{Name, Record};
 use crate::reply::Outcome;
 use bytes::Bytes;
 use std::ops::ControlFlow;
+
+pub(crate) use replicate::replicate;
 
 pub(crate) const ROWS: &[Row] = &[
     writes("hset", basic::hset),

@@ -12,6 +12,7 @@ mod body;
 mod ends;
 mod middle;
 mod positions;
+mod replicate;
 mod runs;
 mod splice;
 mod writer;
@@ -28,6 +29,7 @@ use runs::Runs;
 use std::ops::ControlFlow;
 use stdx::codec::Put;
 
+pub(crate) use replicate::replicate;
 pub(crate) use writer::store;
 
 pub(crate) const ROWS: &[Row] = &[

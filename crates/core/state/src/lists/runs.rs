@@ -72,6 +72,13 @@ impl Runs {
         first.ok_or_else(|| damaged("a list without one of its elements"))
     }
 
+    /// The positions from an index to the end of its run; `None` if the list lacks it.
+    pub(super) fn positions_from(&self, index: u64) -> Option<Range<u64>> {
+        let at = self.0.iter().position(|run| run.contains(&index))?;
+        let before: u64 = self.0[..at].iter().map(size).sum();
+        Some(before + index - self.0[at].start..before + size(&self.0[at]))
+    }
+
     pub(super) fn iter(&self) -> impl DoubleEndedIterator<Item = Range<u64>> + '_ {
         self.0.iter().cloned()
     }

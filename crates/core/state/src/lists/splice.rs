@@ -37,6 +37,11 @@ impl Spilled {
         if !self.shifts(ctx, at.min(len - at)) {
             // Merge first: a merge can read only elements that already have a record.
             self.merge_runs(ctx, self.runs.clone())?;
+            if (1..len).contains(&at) {
+                // A Redis replica can insert only beside an element that the entry has (`replicate`).
+                let neighbour = self.read(ctx, &self.runs.slice(at..at + 1))?;
+                self.write(ctx, self.runs.index(at)?, neighbour)?;
+            }
             let index = self.runs.bounds().end;
             self.runs = self.runs.splice(at..at, index..index + 1);
             return self.write(ctx, index, [element.clone()]);

@@ -5,6 +5,7 @@
 //! Invariant: names are distinct, and `Spilled::count` equals the number of Member records.
 
 mod random;
+mod replicate;
 mod scan;
 
 use crate::ctx::Ctx;
@@ -19,6 +20,7 @@ use std::ops::ControlFlow;
 use stdx::codec::Put;
 
 pub(crate) use random::{draw, random};
+pub(crate) use replicate::ChangedNames;
 pub(crate) use scan::scan;
 
 /// Most members for which `all` preallocates, before it knows whether they fit into a reply.

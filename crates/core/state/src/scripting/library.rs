@@ -91,6 +91,11 @@ pub(super) fn with_function(ctx: &Ctx<'_>, function: &[u8]) -> Outcome<Option<Li
     }
 }
 
+/// A copy of the code in a library's record.
+pub(crate) fn code(name: &[u8], record: &Bytes) -> Outcome<Bytes> {
+    Library::decode(name, record).map(|library| Bytes::copy_from_slice(&library.code))
+}
+
 /// The code of all libraries, by name.
 pub(crate) fn codes(ctx: &Ctx<'_>) -> Outcome<Vec<Bytes>> {
     Ok(all(ctx)?.into_iter().map(|library| library.code).collect())

@@ -18,7 +18,7 @@ pub use server::ScriptServer;
 pub(crate) use cache::{ScriptIndex, adopt as adopt_script, merged as merged_scripts};
 pub(crate) use deadline::Deadline;
 pub(crate) use functions::reset_library;
-pub(crate) use library::codes as library_codes;
+pub(crate) use library::{code as library_code, codes as library_codes};
 pub(crate) use loan::Loan;
 pub(crate) use server::Served;
 

@@ -10,6 +10,7 @@ mod algebra;
 mod basic;
 mod random;
 mod reader;
+mod replicate;
 mod writer;
 
 use crate::ctx::Ctx;
@@ -23,6 +24,7 @@ use command::Reply;
 use std::ops::ControlFlow;
 
 pub(crate) use reader::Reader;
+pub(crate) use replicate::replicate;
 
 pub(crate) const ROWS: &[Row] = &[
     writes("sadd", basic::sadd),

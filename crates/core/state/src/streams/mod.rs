@@ -21,6 +21,7 @@ mod id;
 mod info;
 mod range;
 mod read;
+mod replicate;
 mod stream;
 mod trim;
 mod whole;
@@ -33,6 +34,7 @@ pub use backlog::{Backlog, backlogs, stream_written};
 pub(crate) use export::{ambiguous_length, export, may_have_ambiguous_length};
 pub(crate) use groups::ROWS as GROUP_ROWS;
 pub use id::Id;
+pub(crate) use replicate::{KnownGroups, replicate};
 pub(crate) use whole::{all, check_names, retain_live, store};
 
 pub(crate) const ROWS: &[Row] = &[

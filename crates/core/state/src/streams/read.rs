@@ -38,7 +38,15 @@ impl<'w> Request<'w> {
         let only_group = |option| {
             fail_with(format!("ERR The {option} option is only supported by XREADGROUP. You called XREAD instead."))
         };
-        let mut request = Request { count: u64::MAX, block: None, group: None, no_ack: false, claim_idle_ms: None, keys: &[], after: &[] };
+        let mut request = Request {
+            count: u64::MAX,
+            block: None,
+            group: None,
+            no_ack: false,
+            claim_idle_ms: None,
+            keys: &[],
+            after: &[],
+        };
         let mut rest = &cmd.args[1..];
         loop {
             rest = match rest {

@@ -78,6 +78,14 @@ fn number_of(key: &[u8]) -> usize {
     key.last_chunk().map_or(0, |number| u32::from_be_bytes(*number) as usize)
 }
 
+/// The offsets that the page or the chunk with this key covers.
+pub(super) fn fragment_range(key: &[u8]) -> Range<usize> {
+    let (page, within) = (number_of(key) / NUMBERS_PER_PAGE * PAGE_BYTES, number_of(key) % NUMBERS_PER_PAGE);
+    within
+        .checked_sub(1)
+        .map_or(page..page + PAGE_BYTES, |chunk| page + chunk * CHUNK_BYTES..page + within * CHUNK_BYTES)
+}
+
 // The header and the keys.
 impl Chunked {
     /// An empty string in a fresh home.

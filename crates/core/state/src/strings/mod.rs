@@ -9,6 +9,7 @@ mod editor;
 mod lcs;
 mod many;
 mod range;
+mod replicate;
 mod set;
 mod value;
 
@@ -22,6 +23,7 @@ use command::{Command, MAX_STRING_BYTES, MAX_VALUE_BYTES, Reply};
 
 pub(crate) use chunked::{Chunked, PAGE_BYTES, trimmed};
 pub(crate) use editor::{Editor, spill_for_renewal};
+pub(crate) use replicate::{has_shrunk, replicate};
 pub(crate) use value::{Value, load, put, read};
 
 pub(crate) const ROWS: &[Row] = &[

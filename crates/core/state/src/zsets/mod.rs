@@ -18,6 +18,7 @@ mod pop;
 mod range;
 mod ranks;
 mod remove;
+mod replicate;
 mod span;
 mod store;
 mod writer;
@@ -32,6 +33,7 @@ pub(crate) use add::{Options as AddOptions, add};
 pub(crate) use body::Body;
 pub(crate) use outline::Outlines;
 pub(crate) use range::Collected;
+pub(crate) use replicate::replicate;
 pub(crate) use span::Span;
 pub(crate) use writer::{assign, store};
 

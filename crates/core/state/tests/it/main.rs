@@ -19,6 +19,7 @@ mod model;
 mod rations;
 mod redis;
 mod reference;
+mod replication;
 mod replies;
 mod restore;
 mod sampling;

@@ -9,7 +9,7 @@ use state::Layout;
 use state::records::{Kind, Part};
 use workload::model::Model;
 
-type Words = Vec<Vec<u8>>;
+pub type Words = Vec<Vec<u8>>;
 
 #[derive(Clone, Debug)]
 enum Step {
@@ -100,7 +100,7 @@ fn set_options() -> impl Strategy<Value = Words> {
     select(options.to_vec()).prop_map(|o| o.split_whitespace().map(word).collect())
 }
 
-fn run() -> impl Strategy<Value = Words> {
+pub fn run() -> impl Strategy<Value = Words> {
     let condition = || {
         select(vec!["", "", "", "NX", "XX", "GT", "LT"]).prop_map(|o| o.split_whitespace().map(word).collect::<Words>())
     };

@@ -17,8 +17,9 @@ fn put(shard: &mut Shard, key: &str) {
     shard.coordinate(&Coordinate::Put(PutRequest { key: b(key), value: b("v"), ..PutRequest::default() }));
 }
 
-fn finish(shard: &mut Shard, now_ms: u64) {
+fn finish(shard: &mut Shard, ms_of_2026: u64) {
     shard.settle();
+    let now_ms = 1_767_225_600_000 + ms_of_2026;
     let clock = RevisionClock { now_ms, restored_ms: now_ms, replaced: 0 };
     let batch = finish_coordination(&shard.base, clock, b("secret")).unwrap();
     shard.say(&batch);
@@ -35,10 +36,10 @@ fn events(shard: &mut Shard, after: i64) -> WatchResponse {
 fn compaction_crosses_the_gaps_of_two_restores() {
     let mut shard = shard(Layout::Colocated);
     ["a", "a", "b"].into_iter().for_each(|key| put(&mut shard, key));
-    finish(&mut shard, 1_000);
+    finish(&mut shard, 10_000);
     put(&mut shard, "a");
     shard.coordinate(&Coordinate::DeleteRange(DeleteRangeRequest { key: b("b"), ..DeleteRangeRequest::default() }));
-    finish(&mut shard, 2_000);
+    finish(&mut shard, 20_000);
     put(&mut shard, "c");
     assert_eq!(shard.revision(), 2_000_002);
     assert!(events(&mut shard, 3).canceled);

@@ -28,8 +28,8 @@ pub(super) use pubsub::{publish, pubsub};
 pub(super) use saving::saving;
 pub(super) use server::server;
 pub(super) use slowlog::slowlog;
-pub use sync::ExportRequest;
 pub(super) use sync::SyncHandshake;
+pub use sync::{ExportRequest, ReplicaRequest};
 pub(super) use tracking::{ClientTracking, redirect_target};
 pub(super) use wait::{ReplicaWait, check_min_replicas, progress, replica_wait, wait};
 

@@ -86,7 +86,7 @@ impl ConnectionState {
             "sync" | "psync" => {
                 // As in Redis, the connection ends with the file.
                 let export = self.sync_handshake.sync(namespace.id, command, cx).inspect(|_| self.close = true);
-                return export.map_or_else(Action::Reply, Action::Export);
+                return export.map(Box::new).map_or_else(Action::Reply, Action::Export);
             }
             _ => commands::server(namespace, command, cx),
         })

@@ -1,4 +1,4 @@
-//! `ROLE` and `INFO replication`. Offsets are log indexes.
+//! `ROLE` and `INFO replication`. Offsets are log indexes, except those of external replicas, which count bytes.
 //!
 //! Every node accepts writes, so it reports itself as master and the other replicas as its own. In `sentinel_mode` only
 //! the leader does.
@@ -51,24 +51,28 @@ pub(crate) fn role(namespace: &NamespaceView, reports: &[(NodeId, Report)], cx: 
 
 pub(super) fn section(namespace: &NamespaceView, reports: &[(NodeId, Report)], cx: Context<'_>, out: &mut String) {
     let (offset, replicas) = replicas(namespace, reports, cx);
+    let mut listed = Vec::new();
     if let Some((host, port, applied)) = master(namespace, cx) {
-        let fields: [super::Field<'_>; 8] = [
+        let fields: [super::Field<'_>; 6] = [
             ("role", &"slave"),
             ("master_host", &stdx::escape(host)),
             ("master_port", &port),
             ("master_link_status", &"up"),
             ("slave_repl_offset", &applied),
             ("slave_read_only", &0),
-            ("connected_slaves", &0),
-            ("master_repl_offset", &offset),
         ];
-        return title("Replication", &fields, out);
-    }
-    title("Replication", &[("role", &"master"), ("connected_slaves", &replicas.len())], out);
-    for (n, (host, port, applied)) in replicas.into_iter().enumerate() {
+        title("Replication", &fields, out);
+    } else {
+        title("Replication", &[("role", &"master")], out);
         // `lag` is the seconds since the replica was heard from, and it has just answered.
-        let host = stdx::escape(host).with_separators(&[',']);
-        let _ = write!(out, "slave{n}:ip={host},port={port},state=online,offset={applied},lag=0\r\n");
+        listed.extend(replicas.into_iter().map(|(host, port, applied)| {
+            format!("ip={},port={port},state=online,offset={applied},lag=0", stdx::escape(host).with_separators(&[',']))
+        }));
+    }
+    listed.extend(cx.gateway.external_replicas.describe(namespace.id, cx.now));
+    let _ = write!(out, "connected_slaves:{}\r\n", listed.len());
+    for (n, replica) in listed.iter().enumerate() {
+        let _ = write!(out, "slave{n}:{replica}\r\n");
     }
     let _ = write!(out, "master_repl_offset:{offset}\r\n");
 }

@@ -214,7 +214,7 @@ impl<S: Shell> Connection<S> {
             }
             Action::Authenticate(attempt) => return self.begin_login(attempt),
             Action::Export(request) => {
-                return self.export = Some(Box::new(PendingExport { request, call: options.call }));
+                return self.export = Some(Box::new(PendingExport { request: *request, call: options.call }));
             }
             Action::Long(read) => self.read_long(read, options),
             Action::Dispatch(request, finish) => self.dispatch(request, Some(finish), options, now, wall),

@@ -1,7 +1,7 @@
 //! Joins the pieces of an export's sessions into one RDB file.
 
 use super::ExportError::{self, Busy, Failed, Unavailable};
-use super::piece::Piece;
+use super::piece::{Outline, Piece};
 use super::placement::{SessionHandle, open_sessions};
 use super::{EXPORTS_MAX, Exports, session::LEASE};
 use bytes::Bytes;
@@ -26,6 +26,8 @@ const UNREACHABLE_TIMEOUT: Duration = Duration::from_secs(LEASE.as_secs() / 2);
 pub enum ExportEvent {
     /// There is nothing to send yet.
     Waiting,
+    /// For a replica only. All outlines come before the file.
+    Outline(Outline),
     /// The next bytes of the file.
     Data(Bytes),
     /// The file is complete.
@@ -61,7 +63,7 @@ impl Export {
     ///
     /// # Errors
     /// A node is at its limit, or a shard stays unavailable.
-    pub async fn open(exports: Arc<Exports>, request: ExportRequest) -> Result<Export, ExportError> {
+    pub async fn open(exports: Arc<Exports>, request: &ExportRequest) -> Result<Export, ExportError> {
         let (node, permit) = (exports.node.clone(), exports.permits.clone().try_acquire_owned());
         let permit =
             permit.map_err(|_| Busy(format!("this node is sending {EXPORTS_MAX} exports, which is its limit")))?;
@@ -121,7 +123,7 @@ impl Export {
                 self.sources.pop_front();
             }
             Piece::Pending => {}
-            Piece::Checked(_) => return Err(out_of_order()),
+            Piece::Checked(_) | Piece::Outline(_) => return Err(out_of_order()),
         }
         Ok(ExportEvent::Waiting)
     }
@@ -130,6 +132,7 @@ impl Export {
         match self.sources[self.checked].read(&self.node).await? {
             Piece::Checked(keys) => (self.checked, self.total_keys) = (self.checked + 1, self.total_keys + keys),
             Piece::Pending => {}
+            Piece::Outline(outline) => return Ok(ExportEvent::Outline(outline)),
             Piece::Data(..) | Piece::End => return Err(out_of_order()),
         }
         Ok(ExportEvent::Waiting)

@@ -1,7 +1,7 @@
 //! The thread of an export session: it encodes snapshots as fast as their pieces are taken.
 
 use super::ExportError;
-use super::piece::{Answer, Piece};
+use super::piece::{Answer, Outline, Piece};
 use bytes::Bytes;
 use command::SlotRange;
 use command::export::ExportOptions;
@@ -9,8 +9,12 @@ use state::export::{self, ShardExport};
 use state::rdb::ChunkWriter;
 use std::ops::ControlFlow;
 use stdx::ShardId;
-use storage::{EngineError, ReplicaSnapshot, View, Visit};
+use storage::source::Position;
+use storage::{Batch, EngineError, Op, ReplicaSnapshot, View, Visit};
 use tokio::sync::mpsc::Sender;
+
+/// The records of one part of an outline.
+const OUTLINE_BYTES: usize = 128 << 10;
 
 /// A replica at one moment.
 pub(super) struct ShardSnapshot {
@@ -21,18 +25,26 @@ pub(super) struct ShardSnapshot {
 }
 
 /// Sends all pieces. Stops early if their receiver is dropped.
-pub(super) fn run(shards: Vec<ShardSnapshot>, options: ExportOptions, pieces: &Sender<Answer>) {
-    let outcome = encode(shards, options, pieces);
+pub(super) fn run(shards: Vec<ShardSnapshot>, options: ExportOptions, has_outlines: bool, pieces: &Sender<Answer>) {
+    let outcome = encode(shards, options, has_outlines, pieces);
     // A closed session needs no answer.
     let _ = pieces.blocking_send(outcome.map(|()| Piece::End));
 }
 
-fn encode(shards: Vec<ShardSnapshot>, options: ExportOptions, pieces: &Sender<Answer>) -> Result<(), ExportError> {
+fn encode(
+    shards: Vec<ShardSnapshot>,
+    options: ExportOptions,
+    has_outlines: bool,
+    pieces: &Sender<Answer>,
+) -> Result<(), ExportError> {
     // If the session is closed, the next read of a record fails.
     let send = |piece| drop(pieces.blocking_send(Ok(piece)));
     let mut keys = 0;
     for shard in &shards {
         keys += shard.read(options, pieces, |export| export.check())?;
+    }
+    for shard in shards.iter().filter(|_| has_outlines) {
+        shard.read(options, pieces, |export| shard.send_outline(export, send))?;
     }
     send(Piece::Checked(keys));
     let mut sink = |chunk: Vec<u8>, summary| send(Piece::Data(chunk.into(), summary));
@@ -49,6 +61,23 @@ fn encode(shards: Vec<ShardSnapshot>, options: ExportOptions, pieces: &Sender<An
 }
 
 impl ShardSnapshot {
+    fn send_outline(&self, export: &ShardExport<'_>, send: impl Fn(Piece)) -> Result<(), export::ExportError> {
+        let last = Position { index: self.snapshot.applied().index, term: self.snapshot.applied().term };
+        let send =
+            |ops| send(Piece::Outline(Outline { shard: self.shard, slots: self.slots, last, records: Batch { ops } }));
+        let (mut ops, mut bytes) = (Vec::new(), 0);
+        export.outline(|key, value| {
+            ops.push(Op::Put(Bytes::copy_from_slice(key), Bytes::copy_from_slice(value)));
+            bytes += key.len() + value.len();
+            if bytes >= OUTLINE_BYTES {
+                send(std::mem::take(&mut ops));
+                bytes = 0;
+            }
+        })?;
+        send(ops);
+        Ok(())
+    }
+
     fn read<T>(
         &self,
         options: ExportOptions,
@@ -78,7 +107,9 @@ impl ShardSnapshot {
 }
 
 fn remedy(targets: &str) -> String {
-    format!("choose {targets} with `CONFIG SET rdb-export-target` for redis-cli, or with `polder export --target`")
+    format!(
+        "choose {targets} with `CONFIG SET rdb-export-target` for redis-cli and replicas, or with `polder export --target`"
+    )
 }
 
 /// A view whose reads fail once the session is closed.

@@ -16,7 +16,9 @@ mod placement;
 mod session;
 
 pub use coordinator::{Export, ExportEvent};
+pub use piece::Outline;
 
+use crate::replication::Streams;
 use host::Node;
 use parking_lot::Mutex;
 use session::SnapshotStream;
@@ -48,6 +50,8 @@ pub enum ExportError {
 /// The exports that a node takes part in.
 pub struct Exports {
     node: Arc<Node>,
+    /// The replication streams, each of which begins with an export.
+    pub(crate) streams: Streams,
     permits: Arc<Semaphore>,
     /// By the coordinating node and the ID that it chose.
     sessions: Mutex<BTreeMap<(NodeId, u64), Arc<SnapshotStream>>>,
@@ -57,7 +61,12 @@ impl Exports {
     /// Starts answering the export calls of other nodes. Needs the runtime's context.
     pub fn start(node: &Arc<Node>) -> Arc<Exports> {
         let permits = Arc::new(Semaphore::new(EXPORTS_MAX));
-        let exports = Arc::new(Exports { node: node.clone(), permits, sessions: Mutex::default() });
+        let exports = Arc::new(Exports {
+            node: node.clone(),
+            streams: Streams::start(node),
+            permits,
+            sessions: Mutex::default(),
+        });
         node.calls.serve_call(&exports, &piece::SessionStep, async |exports, from, (id, step)| {
             exports.step((from, id), step).await
         });

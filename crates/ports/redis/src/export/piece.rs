@@ -3,21 +3,54 @@
 use super::ExportError;
 use bytes::Bytes;
 use cluster::{ExportStep, Query};
-use command::Reply;
 use command::export::ExportSummary;
+use command::{Reply, SlotRange, put_slots, read_slots};
 use host::Call;
+use stdx::ShardId;
+use stdx::codec::{Put, Reader};
+use storage::Batch;
+use storage::source::Position;
 
-/// A session yields `Checked`, then `Data` at least once, then `End`.
+/// A session yields any `Outline`s, then `Checked`, then `Data` at least once, then `End`.
 #[derive(Clone, PartialEq, Debug)]
 pub(super) enum Piece {
     /// The session is open and has nothing to report. This uses up no piece number.
     Pending,
+    /// A part of what a replication stream needs of a snapshot.
+    Outline(Outline),
     /// The target can hold the data. The shards have about this many keys.
     Checked(u64),
     /// Bytes of the file, and the session's counts up to them.
     Data(Bytes, ExportSummary),
     /// All shards are written.
     End,
+}
+
+/// Records of a shard's snapshot, from which a replication stream goes on. Every shard has at least one.
+#[derive(Clone, PartialEq, Debug)]
+pub struct Outline {
+    pub shard: ShardId,
+    pub slots: SlotRange,
+    /// The snapshot's last entry.
+    pub last: Position,
+    pub records: Batch,
+}
+
+impl Outline {
+    fn encode(&self) -> Bytes {
+        let mut out = Vec::new();
+        [self.shard.0.into(), self.last.index, self.last.term].into_iter().for_each(|number| out.put_varint(number));
+        put_slots(self.slots, &mut out);
+        self.records.encode(&mut out);
+        out.into()
+    }
+
+    fn decode(bytes: &Bytes) -> Option<Outline> {
+        let r = &mut Reader::new(bytes.clone());
+        let shard = ShardId(r.varint().ok()?.try_into().ok()?);
+        let last = Position { index: r.varint().ok()?, term: r.varint().ok()? };
+        Some(Outline { shard, last, slots: read_slots(r).ok()?, records: Batch::decode(r).ok()? })
+    }
 }
 
 pub(super) type Answer = Result<Piece, ExportError>;
@@ -41,6 +74,7 @@ impl Call for SessionStep {
         let text = |text: String| vec![Reply::Bulk(text.into())];
         let (tag, fields) = match answer {
             Ok(Piece::Pending) => (tag::PENDING, Vec::new()),
+            Ok(Piece::Outline(outline)) => (tag::OUTLINE, vec![Reply::Bulk(outline.encode())]),
             Ok(Piece::Checked(keys)) => (tag::CHECKED, vec![Reply::Integer(keys.cast_signed())]),
             Ok(Piece::Data(bytes, summary)) => (tag::DATA, vec![Reply::Bulk(bytes), summary.to_reply()]),
             Ok(Piece::End) => (tag::END, Vec::new()),
@@ -63,6 +97,7 @@ impl Call for SessionStep {
             (tag::DATA, [Reply::Bulk(bytes), summary]) => {
                 Ok(Piece::Data(bytes.clone(), ExportSummary::from_reply(summary)?))
             }
+            (tag::OUTLINE, [Reply::Bulk(bytes)]) => Ok(Piece::Outline(Outline::decode(bytes)?)),
             (tag::END, []) => Ok(Piece::End),
             (tag::BUSY, [Reply::Bulk(why)]) => Err(ExportError::Busy(text(why))),
             (tag::UNAVAILABLE, [Reply::Bulk(why)]) => Err(ExportError::Unavailable(text(why))),
@@ -83,4 +118,5 @@ mod tag {
     pub(super) const UNAVAILABLE: i64 = 6;
     pub(super) const TARGET: i64 = 7;
     pub(super) const FAILED: i64 = 8;
+    pub(super) const OUTLINE: i64 = 9;
 }

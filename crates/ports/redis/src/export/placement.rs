@@ -57,7 +57,10 @@ async fn send(node: &Arc<Node>, holder: NodeId, session: u64, step: ExportStep) 
 }
 
 /// Opens sessions whose snapshots hold every slot of the namespace exactly once.
-pub(super) async fn open_sessions(node: &Arc<Node>, request: ExportRequest) -> Result<Vec<SessionHandle>, ExportError> {
+pub(super) async fn open_sessions(
+    node: &Arc<Node>,
+    request: &ExportRequest,
+) -> Result<Vec<SessionHandle>, ExportError> {
     let deadline = Instant::now() + OPEN_LIMIT;
     let (mut failures, mut backoff) = (BTreeMap::new(), BACKOFF);
     loop {
@@ -73,7 +76,7 @@ pub(super) async fn open_sessions(node: &Arc<Node>, request: ExportRequest) -> R
 /// One attempt with one version of the cluster map. `failures` counts the attempts that each node has failed.
 async fn attempt(
     node: &Arc<Node>,
-    request: ExportRequest,
+    request: &ExportRequest,
     failures: &mut BTreeMap<NodeId, u32>,
 ) -> Result<Vec<SessionHandle>, ExportError> {
     let table = node.shared.table();
@@ -100,7 +103,7 @@ async fn attempt(
 
 async fn open_at(
     node: &Arc<Node>,
-    request: ExportRequest,
+    request: &ExportRequest,
     by_holder: BTreeMap<NodeId, Vec<ExportedShard>>,
     failures: &mut BTreeMap<NodeId, u32>,
 ) -> Result<Vec<SessionHandle>, ExportError> {
@@ -108,10 +111,10 @@ async fn open_at(
     for (position, (holder, shards)) in by_holder.into_iter().enumerate() {
         // Every shard has the functions, and Redis refuses a file that holds a library twice.
         let options = ExportOptions { functions: request.options.functions && position == 0, ..request.options };
-        let node = node.clone();
+        let (node, has_outlines) = (node.clone(), request.replica.is_some());
         opening.spawn(async move {
             let session = SessionHandle::new(&node, holder);
-            let answer = session.send(&node, ExportStep::Open { shards, options }).await;
+            let answer = session.send(&node, ExportStep::Open { shards, options, has_outlines }).await;
             (session, answer)
         });
     }
@@ -129,7 +132,7 @@ async fn open_at(
 }
 
 /// The shards to read, with their slots.
-fn shards_of(table: &RouteTable, request: ExportRequest) -> Result<Vec<(ShardId, SlotRange)>, ExportError> {
+fn shards_of(table: &RouteTable, request: &ExportRequest) -> Result<Vec<(ShardId, SlotRange)>, ExportError> {
     if !table.map.namespaces.contains_key(&request.namespace) {
         return Err(Failed("the namespace was deleted".to_owned()));
     }
@@ -139,7 +142,7 @@ fn shards_of(table: &RouteTable, request: ExportRequest) -> Result<Vec<(ShardId,
     if end != Some(command::SLOT_COUNT) {
         return Err(Unavailable("some slots of the namespace have no shard".to_owned()));
     }
-    if !request.options.keys {
+    if !request.options.keys && request.replica.is_none() {
         shards.truncate(1);
     }
     Ok(shards)

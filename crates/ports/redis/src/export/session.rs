@@ -59,7 +59,9 @@ impl Exports {
     /// Answers a coordinator's request to its session.
     pub(super) async fn step(self: &Arc<Self>, key: SessionKey, step: ExportStep) -> Answer {
         match step {
-            ExportStep::Open { shards, options } => self.open_session(key, shards, options).await?,
+            ExportStep::Open { shards, options, has_outlines } => {
+                self.open_session(key, shards, options, has_outlines).await?
+            }
             ExportStep::Read(number) => return self.renew_session(key)?.read(number).await,
             ExportStep::KeepAlive => drop(self.renew_session(key)?),
             ExportStep::Close => drop(self.sessions.lock().remove(&key)),
@@ -80,6 +82,7 @@ impl Exports {
         key: SessionKey,
         shards: Vec<ExportedShard>,
         options: ExportOptions,
+        has_outlines: bool,
     ) -> Result<(), ExportError> {
         if self.node.memory.is_critical() {
             return Err(Busy(format!("node {} is short of memory", self.node.id.0)));
@@ -91,7 +94,8 @@ impl Exports {
         let exports = self.clone();
         let start = move || {
             let snapshots = shards.iter().map(|shard| exports.snapshot_for_export(shard)).collect::<Result<_, _>>()?;
-            let spawned = tasks::spawn_thread("export", move || encoder::run(snapshots, options, &sender));
+            let spawned =
+                tasks::spawn_thread("export", move || encoder::run(snapshots, options, has_outlines, &sender));
             spawned.map(drop).map_err(|error| Busy(format!("on node {}, {error}", exports.node.id.0)))
         };
         tasks::blocking(start).await.inspect_err(|_| drop(self.sessions.lock().remove(&key)))

@@ -8,7 +8,8 @@
 //! An error before the file is a reply. A later one is a reply only in the second form; the first ends without its mark.
 
 use super::Task;
-use crate::export::{Export, ExportError, ExportEvent};
+use crate::export::{Export, ExportError, ExportEvent, Exports};
+use crate::replication::Stream;
 use bytes::Bytes;
 use command::Reply;
 use gateway::ExportRequest;
@@ -17,17 +18,18 @@ use protocol::resp::{Version, encode};
 use redis_connection::PendingExport;
 use std::future::poll_fn;
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
 /// How often a blocked write checks whether the export may go on.
-const CHECK_INTERVAL: Duration = Duration::from_millis(250);
-/// The end mark has twice as many hexadecimal digits.
-const MARK_BYTES: usize = 20;
+pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// An end mark and a replication ID have twice as many hexadecimal digits.
+const ID_BYTES: usize = 20;
 
 /// What the client may be sent next.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Position {
+pub(super) enum Position {
     /// A reply.
     BetweenReplies,
     /// Only the rest of what was begun.
@@ -35,17 +37,33 @@ enum Position {
 }
 
 impl Task {
-    pub(super) async fn send_export(&mut self, PendingExport { request, call }: PendingExport) {
+    pub(super) async fn send_export(&mut self, PendingExport { request, mut call }: PendingExport) {
         let (client, began) = (self.connection.id(), clock::now());
         tracing::info!(event = "export-started", client, namespace = request.namespace, format = %request.options.target, "export started");
         let mut position = Position::BetweenReplies;
-        let reply = match self.stream_export(request, &mut position).await {
+        let outcome = match (self.exports.clone(), &request.replica) {
+            (Some(exports), Some(replica)) => {
+                self.serve_replica(exports, (&request, replica), &mut call, &mut position).await
+            }
+            (Some(exports), None) => self.stream_export(exports, &request, None, &mut position).await,
+            (None, _) => Err(ExportError::Failed("an export needs a connection to a Redis port".to_owned())),
+        };
+        let reply = match outcome {
             Ok(()) => Reply::OK,
             Err(error) => {
                 // This error names a key.
                 let is_private = error.to_string().starts_with(command::export::TARGET_ERROR_CODE);
                 let why = if is_private { "the target format cannot hold the data".into() } else { error.to_string() };
-                tracing::warn!(event = "export-failed", client, error = why, "export failed");
+                if request.replica.is_some() {
+                    tracing::warn!(
+                        event = "replica-lost",
+                        client,
+                        error = why,
+                        "a Redis replica's connection has ended"
+                    );
+                } else {
+                    tracing::warn!(event = "export-failed", client, error = why, "export failed");
+                }
                 let reply = Reply::Error(error.to_string().replace(['\r', '\n'], " ").into());
                 if position == Position::BetweenReplies {
                     // Best effort: the connection closes either way.
@@ -57,17 +75,27 @@ impl Task {
         self.connection.finish_export(call, &reply, began);
     }
 
-    async fn stream_export(&mut self, request: ExportRequest, position: &mut Position) -> Result<(), ExportError> {
-        let mark = end_mark()?;
-        let needs_socket = || ExportError::Failed("an export needs a connection to a Redis port".to_owned());
-        let exports = self.exports.clone().ok_or_else(needs_socket)?;
+    /// Sends the file. A replica's `stream` gets the outlines, and starts with the file.
+    pub(super) async fn stream_export(
+        &mut self,
+        exports: Arc<Exports>,
+        request: &ExportRequest,
+        stream: Option<&Stream>,
+        position: &mut Position,
+    ) -> Result<(), ExportError> {
+        let mark = random_id()?;
         let mut export = self.while_allowed(Export::open(exports, request)).await??;
         let mut has_begun = false;
         loop {
             let event = self.while_allowed(export.next()).await??;
             self.check_export()?;
+            stream.map_or(Ok(()), Stream::check)?;
             let is_end = matches!(event, ExportEvent::End);
             let bytes = match event {
+                ExportEvent::Outline(outline) => {
+                    stream.inspect(|stream| stream.load(&outline));
+                    Bytes::from_static(b"\n")
+                }
                 ExportEvent::Waiting if request.is_chunked => chunk(&export, Bytes::new()),
                 ExportEvent::Data(bytes) if request.is_chunked => chunk(&export, bytes),
                 ExportEvent::End if request.is_chunked => encoded(&Reply::OK),
@@ -76,7 +104,10 @@ impl Task {
                 ExportEvent::Data(bytes) if has_begun => bytes,
                 ExportEvent::Data(bytes) => {
                     has_begun = true;
-                    [b"$EOF:", mark.as_bytes(), b"\r\n", &bytes].concat().into()
+                    let has_offsets = request.replica.as_ref().is_some_and(|replica| replica.has_offsets);
+                    let stream = stream.inspect(|stream| stream.start()).filter(|_| has_offsets);
+                    let status = stream.map(|stream| format!("+FULLRESYNC {} 0\r\n", stream.id)).unwrap_or_default();
+                    [status.as_bytes(), b"$EOF:", mark.as_bytes(), b"\r\n", &bytes].concat().into()
                 }
                 ExportEvent::End => mark.clone().into(),
             };
@@ -98,7 +129,7 @@ impl Task {
     }
 
     /// Marks the client as active, unless the export has to end.
-    fn check_export(&mut self) -> Result<(), ExportError> {
+    pub(super) fn check_export(&mut self) -> Result<(), ExportError> {
         let mailbox = &self.connection.shell().mailbox;
         if mailbox.is_draining() {
             return Err(ExportError::Unavailable("the node is shutting down".to_owned()));
@@ -112,7 +143,7 @@ impl Task {
     }
 
     /// Waits for the cluster. The client does not count as idle meanwhile.
-    async fn while_allowed<T>(&mut self, work: impl Future<Output = T>) -> Result<T, ExportError> {
+    pub(super) async fn while_allowed<T>(&mut self, work: impl Future<Output = T>) -> Result<T, ExportError> {
         let mut work = std::pin::pin!(work);
         loop {
             match timeout(CHECK_INTERVAL, &mut work).await {
@@ -122,12 +153,13 @@ impl Task {
         }
     }
 
+    pub(super) fn replication_timeout(&self) -> Duration {
+        Duration::from_secs(self.connection.shell().node.gateway.settings.value("repl-timeout").parse().unwrap_or(0))
+    }
+
     /// Writes one piece. The client has `repl-timeout` to take it, so a stalled one does not pin the snapshots.
-    async fn write_export(&mut self, mut bytes: &[u8]) -> Result<(), ExportError> {
-        let limit = Duration::from_secs(
-            self.connection.shell().node.gateway.settings.value("repl-timeout").parse().unwrap_or(0),
-        );
-        let began = Instant::now();
+    pub(super) async fn write_export(&mut self, mut bytes: &[u8]) -> Result<(), ExportError> {
+        let (limit, began) = (self.replication_timeout(), Instant::now());
         while !bytes.is_empty() {
             match timeout(CHECK_INTERVAL, self.write_some(bytes)).await {
                 Ok(Ok(written)) => bytes = &bytes[written..],
@@ -165,8 +197,8 @@ impl Task {
 }
 
 /// Random, so that no stored value can end the file early.
-fn end_mark() -> Result<String, ExportError> {
-    let random: [u8; MARK_BYTES] = host::keys::random().map_err(|error| ExportError::Failed(error.to_string()))?;
+pub(super) fn random_id() -> Result<String, ExportError> {
+    let random: [u8; ID_BYTES] = host::keys::random().map_err(|error| ExportError::Failed(error.to_string()))?;
     Ok(random.map(|byte| format!("{byte:02x}")).concat())
 }
 

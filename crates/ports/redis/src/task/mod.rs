@@ -5,6 +5,7 @@
 mod batch;
 mod channel;
 mod export;
+mod replica;
 mod stalled;
 mod waits;
 

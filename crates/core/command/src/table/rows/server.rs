@@ -176,10 +176,10 @@ pub(in crate::table) const ROWS: &[Spec] = &[
     Spec::new("monitor", Server, 1, "1.0.0").doc("O(N), N connections that monitor, for each command.", "Shows every command of this node's clients as it comes.")
         .flags(&[Admin, NoScript, Loading, Stale])
         .served_by(ServedBy::Deferred).traits(&[IgnoresReplyMode, NeedsConnection]),
-    Spec::new("psync", Server, -3, "2.8.0").doc("O(1)", "Refused: Polder has no replication stream to follow.")
+    Spec::new("psync", Server, -3, "2.8.0").doc("O(N), N bytes of the namespace.", "Sends a replica the namespace and its changes, or resumes at an offset.")
         .syntax("replicationid offset").flags(&[Admin, NoScript, NoAsyncLoading, NoMulti])
-        .traits(&[NeedsConnection]),
-    Spec::new("replconf", Server, -1, "3.0.0").doc("O(1)", "Sets the options of the RDB export that SYNC sends.")
+        .traits(&[NeedsConnection, ExportsAllKeys]),
+    Spec::new("replconf", Server, -1, "3.0.0").doc("O(1)", "Sets the options of what SYNC and PSYNC send.")
         .syntax("[option value [option value ...]]").flags(&[Admin, NoScript, Loading, Stale, AllowBusy])
         .traits(&[NeedsConnection, Unaudited]),
     Spec::new("replicaof", Server, 3, "5.0.0").doc("O(1)", "NO ONE is accepted: every node is a master already.")
@@ -211,7 +211,7 @@ pub(in crate::table) const ROWS: &[Spec] = &[
     Spec::new("swapdb", Server, 3, "4.0.0").doc("O(1)", "Swaps the contents of two databases.")
         .syntax("index1 index2").flags(&[Write, Fast]).acl(&[Category::Keyspace, Category::Dangerous])
         .served_by(ServedBy::Shard).merging(Merging::MOVES).traits(&[AuditedAsAdmin, SpansNamespace]),
-    Spec::new("sync", Server, 1, "1.0.0").doc("O(N), N bytes of the namespace.", "Sends the namespace as an RDB file, after REPLCONF rdb-only 1.")
+    Spec::new("sync", Server, 1, "1.0.0").doc("O(N), N bytes of the namespace.", "Sends the namespace as an RDB file, and then its changes unless REPLCONF rdb-only is 1.")
         .flags(&[Admin, NoScript, NoAsyncLoading, NoMulti])
         .traits(&[NeedsConnection, ExportsAllKeys]),
     Spec::new("time", Server, 1, "2.6.0").doc("O(1)", "The server's time in seconds and microseconds.")

@@ -52,7 +52,7 @@ const TRAITS: &[(Trait, &str)] = &[
     (Trait::ManagesUsers, "acl|deluser acl|dryrun acl|getuser acl|list acl|setuser acl|users"),
     (Trait::NodeWide, "config|resetstat config|rewrite config|set latency latency|doctor latency|graph latency|help \
         latency|histogram latency|history latency|latest latency|reset"),
-    (Trait::ExportsAllKeys, "sync"),
+    (Trait::ExportsAllKeys, "psync sync"),
     (Trait::AuditedAsAdmin, "flushall flushdb function|delete function|flush function|kill function|load function|restore \
         script|flush script|kill swapdb"),
     (Trait::Unaudited, "acl|dryrun acl|getuser acl|list acl|log acl|users client|list client|no-evict config|get \

@@ -6,6 +6,7 @@
 //! | A follower needs them after its snapshot | at the budget of `catch_up` |
 //! | This replica is quarantined, and cannot send a snapshot instead | at the worker's limit, or on a full disk |
 //! | A backup has not archived them | at the worker's limit; on a full disk, see `archive_lag` |
+//! | A replication stream has not read them | at the worker's limit, on a full disk, or for a purge |
 
 use super::{ConsensusSide, Slot};
 use consensus::Role;
@@ -62,6 +63,7 @@ impl<D: Disk + Clone> Slot<D> {
             self.needed_to_catch_up().filter(|_| bytes <= limits.catch_up_bytes),
             self.group.is_quarantined().then_some(self.start).filter(|_| within_limit && !limits.disk_full),
             self.needed_by_archive(flushed, limits, now).filter(|_| within_limit),
+            self.needed_by_streams(now).filter(|_| within_limit && !limits.disk_full),
         ];
         let index = holds.into_iter().flatten().fold(flushed, u64::min);
         if index < index_min {
@@ -80,6 +82,10 @@ impl<D: Disk + Clone> Slot<D> {
             return Some(replicated);
         }
         (!limits.disk_full).then_some(replicated.max(self.purge_mark))
+    }
+
+    fn needed_by_streams(&self, now: Mono) -> Option<u64> {
+        self.handle.log_holds.needed(now).map(|index| index.max(self.purge_mark))
     }
 
     fn needed_by_archive(&mut self, flushed: u64, limits: &Retention, now: Mono) -> Option<u64> {

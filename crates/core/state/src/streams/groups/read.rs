@@ -111,7 +111,9 @@ impl Delivery<'_> {
             let mut group = editor(&stream, ctx, key, group, IN_XREADGROUP)?;
             group.mark_seen(ctx, self.consumer)?;
             let entries = match from {
-                From::New => Some(self.claim_and_deliver(ctx, &stream, &mut group)?).filter(|entries| !entries.is_empty()),
+                From::New => {
+                    Some(self.claim_and_deliver(ctx, &stream, &mut group)?).filter(|entries| !entries.is_empty())
+                }
                 From::History(after) => Some(self.repeat(ctx, &stream, &mut group, after)?),
             };
             group.commit(ctx)?;
@@ -134,7 +136,13 @@ impl Delivery<'_> {
 
     /// Takes over the group's entries that have been idle for `idle_ms`, longest idle first. Deleted entries stay pending.
     /// Stops at the effects or reply limit.
-    fn claim(&mut self, ctx: &mut Ctx<'_>, stream: &Stream, group: &mut Editor<'_>, idle_ms: u64) -> Outcome<Vec<Reply>> {
+    fn claim(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        stream: &Stream,
+        group: &mut Editor<'_>,
+        idle_ms: u64,
+    ) -> Outcome<Vec<Reply>> {
         let now_ms = ctx.env.now_ms;
         // No waiter is woken when another consumer's entry becomes pending, so a blocked one looks again.
         let (mut idle, mut due_ms) = (Vec::new(), now_ms.saturating_add(idle_ms.max(CLAIM_RECHECK_MIN_MS)));
@@ -172,7 +180,13 @@ impl Delivery<'_> {
 
     /// Delivers up to `count` new entries, which become pending. Stops at the effects or reply limit; the next call
     /// delivers the rest.
-    fn deliver(&mut self, ctx: &mut Ctx<'_>, stream: &Stream, group: &mut Editor<'_>, count: u64) -> Outcome<Vec<Entry>> {
+    fn deliver(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        stream: &Stream,
+        group: &mut Editor<'_>,
+        count: u64,
+    ) -> Outcome<Vec<Entry>> {
         let Some(from) = group.group.last.next().filter(|_| count > 0) else { return Ok(Vec::new()) };
         let to = group.group.policy.due_up_to(ctx.env.now_ms);
         let keeps = !self.request.no_ack;

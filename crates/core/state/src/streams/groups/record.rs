@@ -111,7 +111,7 @@ impl Consumer {
 }
 
 impl Pending {
-    pub(super) fn decode(value: &Bytes) -> Outcome<Pending> {
+    pub(in crate::streams) fn decode(value: &Bytes) -> Outcome<Pending> {
         let mut rest = &value[..];
         let mut read = || {
             let (delivered_ms, count) = (u64::from_be_bytes(take_array(&mut rest)?), take_varint(&mut rest)?);

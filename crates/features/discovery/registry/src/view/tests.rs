@@ -49,7 +49,10 @@ fn a_check_changes_its_services_health_and_a_nodes_deletion_removes_everything()
     let mut view = view_of(&[("a", "a")]);
     let check = Check { id: "c".into(), service_id: "web".into(), ..Check::default() };
     let topics = apply(&mut view, &web_on("a").check("c").path(), Some(check.encode_to_vec()));
-    assert_eq!(topics, [Topic::Checks, Topic::health("WEB"), Topic::Node("a".into())].into());
+    assert_eq!(
+        topics,
+        [Topic::Checks, Topic::Service("web".into()), Topic::health("WEB"), Topic::Node("a".into())].into()
+    );
     assert_eq!(view.counts(), (1, 1));
     apply(&mut view, &keys::node("a"), None);
     assert_eq!((view.counts(), view.bytes(), view.services().count()), ((0, 0), 0, 0));

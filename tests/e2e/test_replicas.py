@@ -1,0 +1,172 @@
+"""Unchanged Redis and Valkey servers follow a namespace with REPLICAOF."""
+
+import signal
+import time
+from contextlib import ExitStack
+
+import pytest
+import redis
+
+from .harness import proc
+from .harness.contents import connect, fill
+from .harness.nodes import Nodes
+from .harness.replicas import Relay, following, further_command
+from .harness.resp import Connection, ReplyError, encode
+from .harness.restores import succeeds
+from .harness.same_answers import own_shards, resize
+from .harness.uneven import Workload
+
+
+@pytest.fixture
+def system():
+    with Nodes({}).start() as nodes:
+        yield nodes
+        assert nodes.dead() == {}
+
+
+@pytest.fixture
+def single():
+    with Nodes({}, nodes=1).start() as nodes:
+        yield nodes
+        assert nodes.dead() == {}
+
+
+def listed(master):
+    return [value for value in master.info("replication").values() if isinstance(value, dict) and "type" in value]
+
+
+def test_replicas_follow_through_leader_kills_and_resizes(system, tmp_path):
+    node, workload = system.nodes[0], Workload(5)
+    master = connect(node)
+
+    def run(pipelines):
+        client.pipeline(workload.expiring())
+        for _ in range(pipelines):
+            commands = [command for _ in range(5) for command in workload.request()]
+            client.pipeline(commands + [further_command(workload.rng) for _ in range(15)])
+
+    with ExitStack() as stack:
+        client = stack.enter_context(Connection(node.redis))
+        fill(master)
+        client.pipeline(workload.fill())
+        run(10)
+        replicas = [stack.enter_context(following(name, node.redis, tmp_path)) for name in ("redis-8.8", "valkey-9.1")]
+        run(20)
+        proc.wait_for("the replicas to follow", lambda: all(replica.is_up() for replica in replicas))
+        fill(master, "later:")
+        # Its records stay in the slot of its first name until the namespace grows.
+        master.rename("large:zset", "renamed")
+        for shards in (1, 4, 2):
+            resize(system, shards, "--no-wait")
+            run(15)
+            victim = max((system.index_of(s["leader"]) for s in own_shards(system) if s["leader"]), default=0) or 1
+            system.kill_node(victim)
+            run(15)
+            system.start_node(victim)
+            while len(own_shards(system)) != shards:
+                run(10)
+            resize(system, shards)
+            system.wait_ready()
+            master.rename("list:huge", f"list:of-{shards}")
+            master.copy(f"list:of-{shards}", "list:huge")
+        for replica in replicas:
+            replica.assert_equal(master)
+            assert replica.snapshots() == 1, system.log(0)[-3000:]
+        assert sorted(entry["port"] for entry in listed(master)) == sorted(replica.port for replica in replicas)
+        assert master.wait(3, 100) == 2
+
+
+def test_a_replica_resumes_after_a_break_and_reports_when_it_has_caught_up(single, tmp_path):
+    master, relay = connect(single.nodes[0]), Relay(single.nodes[0].redis)
+    with following("redis-8.8", relay.port, tmp_path) as replica:
+        proc.wait_for("the replica to follow", replica.is_up)
+        fill(master)
+        relay.drops = True
+        master.swapdb(0, 1)
+        fill(master, "lost:")
+        relay.cut()
+        master.function_flush()
+        master.rpush("last", "once")
+        written = time.monotonic()
+
+        def has_caught_up():
+            since_ms = (time.monotonic() - written) * 1000
+            return any(entry.get("behind_ms", since_ms) < since_ms for entry in listed(master))
+
+        proc.wait_for("INFO to report that", has_caught_up)
+        assert replica.client().lrange("last", 0, -1) == [b"once"]
+        for db in (0, 1):
+            replica.assert_equal(connect(single.nodes[0], db=db), db)
+        assert replica.snapshots() == 1
+
+
+def test_a_replica_of_a_sharded_namespace_loads_a_snapshot_after_a_flush(system, tmp_path):
+    master = connect(system.nodes[0], sharded=True)
+    with following("valkey-9.1", system.nodes[1].cluster, tmp_path) as replica:
+        proc.wait_for("the replica to follow", replica.is_up)
+        fill(master)
+        replica.assert_equal(master)
+        assert replica.snapshots() == 1
+        master.flushall()
+        master.set("after", 1)
+        replica.assert_equal(master)
+
+
+def test_what_a_replica_cannot_load_is_named_in_its_log(single, tmp_path):
+    master = connect(single.nodes[0])
+    master.hset("cart", "item", 1)
+    with following("redis-7.2", single.nodes[0].redis, tmp_path) as replica:
+        proc.wait_for("the replica to follow", replica.is_up)
+        master.hexpire("cart", 9_000, "item")
+        proc.wait_for("the reason", lambda: "'cart' in database 0 has fields that expire" in replica.log.read_text())
+        master.hpersist("cart", "item")
+        master.set("after", 1)
+        proc.wait_for("the replica to follow again", lambda: replica.is_up() and replica.client().get("after"))
+
+
+def test_a_replica_needs_the_rights_of_an_export(single, tmp_path):
+    node = single.nodes[0]
+    master = connect(node)
+    master.execute_command("ACL", "SETUSER", "follower", "on", ">secret", "+ping", "+replconf", "+psync", "%R~some:*")
+    with Connection(node.redis) as client:
+        client.pipeline([("AUTH", "follower", "secret"), ("REPLCONF", "capa", "eof")])
+        with pytest.raises(ReplyError, match="NOPERM"):
+            client.call("PSYNC", "?", -1)
+    master.execute_command("ACL", "SETUSER", "follower", "%R~*")
+    with following("redis-8.8", node.redis, tmp_path, "--masteruser", "follower", "--masterauth", "secret") as replica:
+        proc.wait_for("the replica to follow", replica.is_up)
+        proc.wait_for("the audit record", lambda: "psync" in succeeds(node, "audit", "log"))
+        master.execute_command("ACL", "SETUSER", "follower", "-psync")
+        proc.wait_for("its stream to end", lambda: not replica.is_up())
+
+
+def test_a_stopped_replica_is_dropped_and_then_catches_up(single, tmp_path):
+    master = connect(single.nodes[0])
+    with following("valkey-9.1", single.nodes[0].redis, tmp_path) as replica:
+        proc.wait_for("the replica to follow", replica.is_up)
+        master.config_set("repl-timeout", 3)
+        replica.process.send_signal(signal.SIGSTOP)
+        for number in range(200):
+            master.set(f"key:{number % 5}", bytes([number]) * 500_000)
+        proc.wait_for("the replica to be dropped", lambda: not listed(master))
+        master.config_set("repl-timeout", 60)
+        replica.process.send_signal(signal.SIGCONT)
+        replica.assert_equal(master)
+
+
+def test_a_transaction_arrives_whole_and_a_script_as_its_effects(single):
+    master = connect(single.nodes[0])
+    with Connection(single.nodes[0].redis) as feed:
+        feed.call("REPLCONF", "capa", "eof")
+        feed.send(encode("SYNC"))
+        received = b""
+        while b"$EOF:" not in received or received.count(received.split(b"$EOF:")[1][:40]) < 2:
+            received += feed.sock.recv(1 << 16)
+        feed.send(encode("REPLCONF", "ACK", 0))
+        master.eval("redis.call('INCRBY', 'a', 41) redis.call('INCR', 'a') redis.call('SET', 'b', 'v')", 0)
+        commands = [feed.read() for _ in range(5)]
+        assert commands == [[b"MULTI"], [b"SELECT", b"0"], [b"SET", b"a", b"42"], [b"SET", b"b", b"v"], [b"EXEC"]]
+        feed.send(encode("REPLCONF", "ACK", "nothing"))
+        assert feed.closed_by_peer()
+    with pytest.raises(redis.ResponseError, match="capa eof"):
+        master.execute_command("PSYNC", "?", -1)
