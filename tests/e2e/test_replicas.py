@@ -1,7 +1,6 @@
 """Unchanged Redis and Valkey servers follow a namespace with REPLICAOF."""
 
 import signal
-import time
 from contextlib import ExitStack
 
 import pytest
@@ -10,7 +9,7 @@ import redis
 from .harness import proc
 from .harness.contents import connect, fill
 from .harness.nodes import Nodes
-from .harness.replicas import Relay, following, further_command
+from .harness.replicas import Relay, external_replicas, following, further_command, wait_until_caught_up
 from .harness.resp import Connection, ReplyError, encode
 from .harness.restores import succeeds
 from .harness.same_answers import own_shards, resize
@@ -29,10 +28,6 @@ def single():
     with Nodes({}, nodes=1).start() as nodes:
         yield nodes
         assert nodes.dead() == {}
-
-
-def listed(master):
-    return [value for value in master.info("replication").values() if isinstance(value, dict) and "type" in value]
 
 
 def test_replicas_follow_through_leader_kills_and_resizes(system, tmp_path):
@@ -72,7 +67,7 @@ def test_replicas_follow_through_leader_kills_and_resizes(system, tmp_path):
         for replica in replicas:
             replica.assert_equal(master)
             assert replica.snapshots() == 1, system.log(0)[-3000:]
-        assert sorted(entry["port"] for entry in listed(master)) == sorted(replica.port for replica in replicas)
+        assert sorted(entry["port"] for entry in external_replicas(master)) == sorted(replica.port for replica in replicas)
         assert master.wait(3, 100) == 2
 
 
@@ -87,13 +82,7 @@ def test_a_replica_resumes_after_a_break_and_reports_when_it_has_caught_up(singl
         relay.cut()
         master.function_flush()
         master.rpush("last", "once")
-        written = time.monotonic()
-
-        def has_caught_up():
-            since_ms = (time.monotonic() - written) * 1000
-            return any(entry.get("behind_ms", since_ms) < since_ms for entry in listed(master))
-
-        proc.wait_for("INFO to report that", has_caught_up)
+        wait_until_caught_up(master)
         assert replica.client().lrange("last", 0, -1) == [b"once"]
         for db in (0, 1):
             replica.assert_equal(connect(single.nodes[0], db=db), db)
@@ -124,18 +113,30 @@ def test_what_a_replica_cannot_load_is_named_in_its_log(single, tmp_path):
         proc.wait_for("the replica to follow again", lambda: replica.is_up() and replica.client().get("after"))
 
 
+def test_a_replica_with_too_few_databases_writes_into_no_other(tmp_path):
+    with Nodes({"databases": 32}, nodes=1).start() as system:
+        node = system.nodes[0]
+        with following("redis-8.8", node.redis, tmp_path, "--propagation-error-behavior", "ignore") as small:
+            with following("redis-8.8", node.redis, tmp_path, "--databases", "32") as large:
+                proc.wait_for("the replicas to follow", lambda: small.is_up() and large.is_up())
+                connect(node, db=20).set("high", 1)
+                large.assert_equal(connect(node, db=20), 20)
+            proc.wait_for("the refusal", lambda: "more than 16 databases" in small.log.read_text())
+
+
 def test_a_replica_needs_the_rights_of_an_export(single, tmp_path):
     node = single.nodes[0]
     master = connect(node)
+    succeeds(node, "audit", "enable")
     master.execute_command("ACL", "SETUSER", "follower", "on", ">secret", "+ping", "+replconf", "+psync", "%R~some:*")
     with Connection(node.redis) as client:
         client.pipeline([("AUTH", "follower", "secret"), ("REPLCONF", "capa", "eof")])
         with pytest.raises(ReplyError, match="NOPERM"):
             client.call("PSYNC", "?", -1)
-    master.execute_command("ACL", "SETUSER", "follower", "%R~*")
+    master.execute_command("ACL", "SETUSER", "follower", "%R~*", "+sync")
     with following("redis-8.8", node.redis, tmp_path, "--masteruser", "follower", "--masterauth", "secret") as replica:
         proc.wait_for("the replica to follow", replica.is_up)
-        proc.wait_for("the audit record", lambda: "psync" in succeeds(node, "audit", "log"))
+        proc.wait_for("the audit record", lambda: "psync" in single.admin(0, "audit", "tail")[1])
         master.execute_command("ACL", "SETUSER", "follower", "-psync")
         proc.wait_for("its stream to end", lambda: not replica.is_up())
 
@@ -148,10 +149,28 @@ def test_a_stopped_replica_is_dropped_and_then_catches_up(single, tmp_path):
         replica.process.send_signal(signal.SIGSTOP)
         for number in range(200):
             master.set(f"key:{number % 5}", bytes([number]) * 500_000)
-        proc.wait_for("the replica to be dropped", lambda: not listed(master))
+        proc.wait_for("the replica to be dropped", lambda: not external_replicas(master))
         master.config_set("repl-timeout", 60)
         replica.process.send_signal(signal.SIGCONT)
         replica.assert_equal(master)
+
+
+def test_cluster_nodes_can_list_followers_that_serve_reads():
+    with Nodes({"cluster_replicas": "true"}).start() as system:
+        system.settle()
+        connect(system.nodes[0], sharded=True).set("key", "v")
+        with Connection(system.nodes[0].cluster) as client:
+            slot, lines = client.call("CLUSTER", "KEYSLOT", "key"), client.call("CLUSTER", "NODES").decode().splitlines()
+        nodes = [line.split() for line in lines]
+        assert len({node[0] for node in nodes}) == len(nodes)
+        bounds = [(node, [int(end) for end in slots.split("-")]) for node in nodes for slots in node[8:]]
+        [master] = [node for node, ends in bounds if ends[0] <= slot <= ends[-1]]
+        replicas = [node[1] for node in nodes if node[2:4] == ["slave", master[0]]]
+        assert len({master[1], *replicas}) == 3
+        for address in replicas:
+            with Connection(int(address.split(":")[1].split("@")[0])) as client:
+                client.call("READONLY")
+                proc.wait_for("the follower to have the key", lambda client=client: client.call("GET", "key") == b"v")
 
 
 def test_a_transaction_arrives_whole_and_a_script_as_its_effects(single):

@@ -46,6 +46,8 @@ pub struct ProcessInfo {
     pub secret: Option<fn(&mut [u8]) -> bool>,
     /// The setting `sentinel_mode`.
     pub sentinel_mode: bool,
+    /// The setting `cluster_replicas`.
+    pub cluster_replicas: bool,
     /// The setting `auth.required`.
     pub auth_required: bool,
 }

@@ -355,6 +355,7 @@ fn gateway(config: &Config, users: Users, directory_status: &DirectoryStatus) ->
         token_key: config.cluster.bytes().chain(identity).collect(),
         secret: Some(fill_secret),
         sentinel_mode: config.sentinel_mode,
+        cluster_replicas: config.cluster_replicas,
         auth_required: config.auth.required,
     };
     let limits = &config.limits;

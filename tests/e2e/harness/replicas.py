@@ -3,6 +3,7 @@
 import socket
 import subprocess
 import threading
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
@@ -71,19 +72,24 @@ def following(server: str, master_port: int, folder: Path, *options: str) -> Ite
 
 
 class Relay:
-    """Passes connections on to a port. While `drops` is set, the bytes from there are lost."""
+    """Passes connections on to the port `target`, or closes them if that is 0. While `drops` is set, the answers are lost."""
 
     def __init__(self, target: int) -> None:
         self.listener = socket.create_server(("127.0.0.1", 0))
         self.port: int = self.listener.getsockname()[1]
-        self.drops = False
+        self.target, self.drops = target, False
+        self.lock = threading.Lock()
         self.sockets: list[socket.socket] = []
-        threading.Thread(target=self._accept, args=(target,), daemon=True).start()
+        threading.Thread(target=self._accept, daemon=True).start()
 
-    def _accept(self, target: int) -> None:
-        with suppress(OSError):
-            while True:
-                near, far = self.listener.accept()[0], socket.create_connection(("127.0.0.1", target))
+    def _accept(self) -> None:
+        while True:
+            near = self.listener.accept()[0]
+            with self.lock:
+                if not self.target:
+                    near.close()
+                    continue
+                far = socket.create_connection(("127.0.0.1", self.target))
                 self.sockets += [near, far]
                 for source, sink in ((near, far), (far, near)):
                     threading.Thread(target=self._copy, args=(source, sink, source is far), daemon=True).start()
@@ -96,12 +102,29 @@ class Relay:
             sink.shutdown(socket.SHUT_RDWR)
 
     def cut(self) -> None:
-        """Breaks all connections. New ones work."""
-        sockets, self.sockets = self.sockets, []
+        """Breaks all connections."""
+        with self.lock:
+            sockets, self.sockets = self.sockets, []
         for each in sockets:
             with suppress(OSError):
                 each.shutdown(socket.SHUT_RDWR)
         self.drops = False
+
+
+def external_replicas(master: Any) -> list[dict[str, Any]]:
+    """Their lines in `INFO replication`."""
+    return [value for value in master.info("replication").values() if isinstance(value, dict) and "type" in value]
+
+
+def wait_until_caught_up(master: Any) -> None:
+    """Waits until `INFO` reports that a replica has every write so far."""
+    began = time.monotonic()
+
+    def has_caught_up() -> bool:
+        since_ms = (time.monotonic() - began) * 1000
+        return any(replica.get("behind_ms", since_ms) < since_ms for replica in external_replicas(master))
+
+    proc.wait_for("a replica to catch up", has_caught_up)
 
 
 def further_command(rng: Random) -> Command:

@@ -288,6 +288,7 @@ pub const PARTS: &[Part] = &[
     long("tcl-grown", Py("grown tcl"), &[Tcl, ValkeySource, Binary], "Valkey's own tests on 8 shards"),
     long("suites-grown", Py("grown suites standalone"), &[ClientSuites, Binary], "the test suites of redis-py, RQ and django-redis on 8 shards"),
     long("jobs-grown", Py("grown jobs"), &[JobQueues, Binary], "Celery and Sidekiq on 8 shards, through leader kills"),
+    long("bullmq-move", Py("bullmq_move"), &[BullMq, Redis88, PythonClients, Binary], "a running BullMQ application moves in from Redis, and back"),
     long("bullmq-grown", Py("grown bullmq"), &[BullMq, Binary], "BullMQ on 8 shards, through leader kills"),
     long("cost-kills", Py("cost kills"), &[Binary], "metered usage against the clients' counts, while leaders are killed under steady load"),
     long("session-stores", Py("session_stores"), &[SessionStores, Binary], "the Redis session stores of Django and Express, through a leader kill and a partition"),

@@ -5,7 +5,7 @@
 //! in the summary or is an error.
 
 use crate::ctx::Ctx;
-use crate::directory::Directory;
+use crate::directory::{DATABASES, Directory};
 use crate::env::{Env, Layout};
 use crate::members::Members as _;
 use crate::rdb::{ChunkWriter, kind};
@@ -133,6 +133,16 @@ impl<'a> ShardExport<'a> {
     pub fn write_keys(&self, out: &mut ChunkWriter<'_>) -> Result<(), ExportError> {
         let options = self.options;
         self.read(|ctx| each_key(ctx, |ctx, name, record| write_key(ctx, name, record, options, out).map(Continue)))
+    }
+
+    /// Selects the highest database that was ever used, so that a replica without it refuses the file.
+    ///
+    /// # Errors
+    /// As `new`.
+    pub fn write_last_database(&self, out: &mut ChunkWriter<'_>) -> Result<(), ExportError> {
+        let last = self.read(|ctx| Ok(ctx.databases()?.last()))?;
+        last.filter(|db| *db >= DATABASES).into_iter().for_each(|db| out.select(db));
+        Ok(())
     }
 
     /// Visits the records that a [`Translator`](crate::replication::Translator) needs in order to go on from this snapshot.

@@ -10,6 +10,7 @@ use crate::redis::namespaces::Port;
 use ::cluster::{ClusterMap, NamespaceId, SLOT_COUNT, SlotRange};
 use command::Reply;
 use node::ShardHandle;
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use stdx::{NodeId, Rng};
 
@@ -22,7 +23,15 @@ const NAME_BYTES: usize = 20;
 /// A node's Redis Cluster ID: 40 hexadecimal digits, derived from its number.
 #[must_use]
 pub(super) fn node_name(node: NodeId) -> String {
-    let mut rng = Rng::new(node.0);
+    name_from(Rng::new(node.0))
+}
+
+/// The ID under which a node is listed as a replica of another.
+fn replica_name(node: NodeId, master: NodeId) -> String {
+    name_from(Rng::new(Rng::new(node.0).next_u64() ^ master.0))
+}
+
+fn name_from(mut rng: Rng) -> String {
     let mut name = String::with_capacity(NAME_BYTES * 2);
     while name.len() < NAME_BYTES * 2 {
         // Writing to a String cannot fail.
@@ -118,7 +127,8 @@ pub(super) fn shards(namespace: NamespaceId, entry: Port, cx: Context<'_>) -> Re
     Reply::Array(ranges(namespace, cx).into_iter().map(entry).collect())
 }
 
-/// CLUSTER NODES: every node is a master, with the slots of the shards it leads.
+/// CLUSTER NODES: every node is a master, with the slots of the shards it leads. With `cluster_replicas`, it is also listed as a replica
+/// of each node whose shards it follows.
 pub(super) fn nodes(namespace: NamespaceId, entry: Port, cx: Context<'_>) -> Reply {
     let ranges = ranges(namespace, cx);
     let mut out = String::new();
@@ -142,6 +152,17 @@ pub(super) fn nodes(namespace: NamespaceId, entry: Port, cx: Context<'_>) -> Rep
             };
         }
         out.push('\n');
+        let follows = |range: &&Range<'_>| {
+            cx.table.map.shards.get(&range.handle.id.0).is_some_and(|shard| shard.replicas.contains(&id.0))
+        };
+        let followed = ranges
+            .iter()
+            .filter(|range| cx.gateway.process.cluster_replicas && alive && range.master != id)
+            .filter(follows);
+        for master in followed.map(|range| range.master).collect::<BTreeSet<_>>() {
+            let (name, master) = (replica_name(id, master), node_name(master));
+            let _ = writeln!(out, "{name} {host}:{port}@{bus} slave {master} 0 0 {epoch} {link}");
+        }
     }
     Reply::Verbatim(*b"txt", out.into())
 }

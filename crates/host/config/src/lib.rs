@@ -142,6 +142,8 @@ pub struct Config {
     pub closes_when_unavailable: bool,
     /// Nodes that do not lead a namespace report the role of a replica to its clients.
     pub sentinel_mode: bool,
+    /// `CLUSTER NODES` lists each node also as a replica of the nodes whose shards it follows.
+    pub cluster_replicas: bool,
     /// The Redis databases of a namespace that is not sharded.
     pub databases: u16,
     /// What the node measures.

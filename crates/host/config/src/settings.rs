@@ -78,6 +78,8 @@ pub(super) const SETTINGS: &[Setting] = &[
         "Serve clients of other machines only once the default user has a password, refuse to listen for anything else beyond loopback, and refuse HTTP requests with a foreign Host or Origin. Set to false only in a network where every machine may read and write everything."),
     row("sentinel_mode", Kind::Bool, "false",
         "Report the role of a replica on nodes that do not lead, list them in SENTINEL REPLICAS, and send +switch-master to pattern subscribers too. Sentinel clients find the leader without it. Set it alike on all nodes."),
+    row("cluster_replicas", Kind::Bool, "false",
+        "In CLUSTER NODES, list each node also as a replica of the nodes whose shards it follows, for Lettuce's ReadFrom.REPLICA. Tools that expect one line for each address, such as redis-cli --cluster, then miscount. Set it alike on all nodes."),
     row("databases", Kind::Count { min: state::DATABASES as u64, max: state::DATABASES_MAX as u64 }, "16",
         "Redis databases of each namespace that is not sharded. Set it alike on all nodes. Lowering it deletes nothing: the keys of higher databases still expire, and are exported and backed up."),
     row("workers", Kind::CountOrAuto { min: 1, max: THREADS_MAX }, "auto",

@@ -20,6 +20,7 @@ pub const INHERITED_FILE: &str = "inherited.toml";
 /// The shared settings, by the start of their keys.
 const ON_ALL_NODES: &[&str] = &[
     "sentinel_mode",
+    "cluster_replicas",
     "databases",
     "auth.required",
     "oidc.",

@@ -164,6 +164,7 @@ impl<'a> Typed<'a> {
             protected_mode: self.flag("protected_mode"),
             closes_when_unavailable: self.text("when_unavailable") == "close",
             sentinel_mode: self.flag("sentinel_mode"),
+            cluster_replicas: self.flag("cluster_replicas"),
             databases: u16::try_from(self.number("databases")).unwrap_or(state::DATABASES),
             metrics: super::Metrics { requests: self.flag("metrics.requests"), history: self.flag("metrics.history") },
             audit: super::Audit {

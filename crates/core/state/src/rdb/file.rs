@@ -70,10 +70,7 @@ impl<'a> ChunkWriter<'a> {
 
     /// Writes everything that precedes a value of type `kind`.
     pub(crate) fn key(&mut self, db: u16, name: &[u8], expire_ms: Option<u64>, kind: u8) {
-        if self.db.replace(db) != Some(db) {
-            self.raw(&[SELECT_DB]);
-            self.length(db.into());
-        }
+        self.select(db);
         if let Some(at) = expire_ms {
             self.raw(&[EXPIRY_MS]);
             self.fixed(at.min(i64::MAX.cast_unsigned()));
@@ -81,6 +78,14 @@ impl<'a> ChunkWriter<'a> {
         self.raw(&[kind]);
         self.string(name);
         self.summary.keys += 1;
+    }
+
+    /// Makes `db` the database of the following keys.
+    pub(crate) fn select(&mut self, db: u16) {
+        if self.db.replace(db) != Some(db) {
+            self.raw(&[SELECT_DB]);
+            self.length(db.into());
+        }
     }
 
     pub(crate) fn length(&mut self, length: u64) {

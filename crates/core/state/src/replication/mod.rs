@@ -41,6 +41,9 @@ pub enum Discontinuity {
     /// Each shard does that at another point of the stream.
     #[error("a database was flushed or swapped on several shards")]
     Remapped,
+    /// A replica that lacks it would run the commands in another database. It refuses a snapshot that names it.
+    #[error("a database above 15 is used for the first time")]
+    NewDatabase,
     /// The entry does not have all that the commands need.
     #[error("a large key was moved or rewritten")]
     Rewritten,
@@ -85,6 +88,8 @@ struct Cursor {
 pub struct Translator {
     shards: BTreeMap<ShardId, Cursor>,
     catalog: Catalog,
+    /// The snapshot has shown that the replica has this many.
+    databases: u16,
     /// The code of each function library.
     libraries: BTreeMap<Bytes, Bytes>,
     out: Commands,
@@ -95,7 +100,13 @@ impl Translator {
     #[must_use]
     pub fn new(options: ExportOptions, marker: String) -> Translator {
         let out = Commands::new(options, marker);
-        Translator { shards: BTreeMap::new(), catalog: Catalog::default(), libraries: BTreeMap::new(), out }
+        Translator {
+            shards: BTreeMap::new(),
+            catalog: Catalog::default(),
+            databases: 0,
+            libraries: BTreeMap::new(),
+            out,
+        }
     }
 
     /// Takes the next part of the [outline](crate::export::ShardExport::outline) of a shard's snapshot.
@@ -107,7 +118,8 @@ impl Translator {
             self.shards.entry(shard).or_insert(Cursor { keyspaces: Keyspaces::default(), slots, is_open: true });
         let entry = Entry::of(part, &cursor.keyspaces, slots)?;
         cursor.keyspaces = entry.keyspaces.clone();
-        for (name, value) in &entry.libraries {
+        self.databases = self.databases.max(entry.keyspaces.databases());
+        for (name, value) in entry.libraries.iter().filter(|_| slots.start == 0) {
             self.libraries
                 .extend(value.map(|value| library_code(name, value)).transpose()?.map(|code| (copy(name), code)));
         }
@@ -146,11 +158,16 @@ impl Translator {
             return Ok(false);
         }
         let keyspaces = entry.keyspaces.clone();
+        if keyspaces.databases() > self.databases {
+            return Err(Discontinuity::NewDatabase);
+        }
         if let Some(given) = entry.given {
             self.shards.insert(given.to, Cursor { keyspaces: keyspaces.clone(), slots: given.slots, is_open: false });
         }
         self.remap(before, &keyspaces, slots)?;
-        self.change_libraries(&entry.libraries)?;
+        if slots.start == 0 {
+            self.change_libraries(&entry.libraries)?;
+        }
         self.catalog.translate(entry, &mut self.out)?;
         self.out.finish_entry(stream);
         if held == SlotRange::NONE {
@@ -186,7 +203,7 @@ impl Translator {
         Ok(())
     }
 
-    /// Every shard logs a change of a library, and only the first one's becomes a command.
+    /// Every shard logs a change of a library. As in the snapshot, only the shard of slot 0 counts.
     fn change_libraries(&mut self, changes: &[(&[u8], Option<&Bytes>)]) -> Translated {
         let mut loaded = Vec::new();
         for (name, value) in changes {

@@ -130,6 +130,11 @@ impl Chunked {
         records::sub_key(&self.prefix, Part::Fragment, &[&(number as u32).to_be_bytes()])
     }
 
+    /// What a page or a chunk with this value adds to `stored`.
+    pub(super) fn record_bytes(&self, value: &[u8]) -> usize {
+        self.key(0).len() + value.len()
+    }
+
     fn page_key(&self, page: usize) -> KeyBuf {
         self.key(page * NUMBERS_PER_PAGE)
     }

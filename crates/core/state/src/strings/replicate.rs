@@ -17,6 +17,11 @@ pub(crate) fn has_shrunk(change: Change<'_>) -> Result<bool, Discontinuity> {
 pub(crate) fn replicate(change: Change<'_>, out: &mut Commands) -> Translated {
     let (key, old_len, new_len) = (change.name.user(), len(change, change.old)?, len(change, Some(change.new))?);
     if change.old.is_none() {
+        let chunked = Chunked::decode(change.name, change.new)?.ok_or(Discontinuity::Rewritten)?;
+        let fragments = change.parts.of(Part::Fragment).filter_map(|(_, value)| value);
+        if fragments.map(|value| chunked.record_bytes(value)).sum::<usize>() != chunked.stored {
+            return Err(Discontinuity::Rewritten);
+        }
         out.push(&[b"SET", key, b""]);
     }
     if new_len > old_len {

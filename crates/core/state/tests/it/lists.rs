@@ -30,7 +30,7 @@ fn run_bytes(shard: &Shard) -> usize {
 }
 
 #[test]
-fn the_middle_of_15_000_elements_of_10_kb_is_changed_with_two_records() {
+fn the_middle_of_15_000_elements_of_10_kb_is_changed_with_a_few_records() {
     let mut shard = Shard::new(Layout::Colocated, Pace { group: 1, lag: 1 }, 1);
     let large = Bytes::from(vec![b'x'; 10_000]);
     let mut words = vec![Bytes::from("RPUSH"), Bytes::from("l")];
@@ -41,9 +41,10 @@ fn the_middle_of_15_000_elements_of_10_kb_is_changed_with_two_records() {
             run(&mut shard, "RPUSH l middle");
         }
     }
-    for (line, reply) in [("LINSERT l AFTER middle new", 15_002), ("LREM l 1 middle", 1)] {
+    // The Meta record and the element. An insertion also logs its neighbour, for Redis replicas.
+    for (line, reply, records) in [("LINSERT l AFTER middle new", 15_002, 3), ("LREM l 1 middle", 1, 2)] {
         assert_eq!(run(&mut shard, line), Reply::Integer(reply));
-        assert_eq!(shard.last_batch().unwrap().ops.len(), 2, "{line}");
+        assert_eq!(shard.last_batch().unwrap().ops.len(), records, "{line}");
     }
     assert_eq!(run(&mut shard, "LINDEX l 7500"), Reply::bulk(b"new"));
 }

@@ -42,6 +42,8 @@ pub struct ReplicaRequest {
 /// What a connection has declared with `REPLCONF`.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct SyncHandshake {
+    /// Whether `PSYNC` has begun the export, rather than `SYNC`.
+    pub(crate) is_psync: bool,
     rdb_only: bool,
     takes_end_mark: bool,
     takes_chunks: bool,
@@ -107,12 +109,13 @@ impl SyncHandshake {
 
     /// `SYNC` and `PSYNC`.
     pub(crate) fn sync(
-        &self,
+        &mut self,
         namespace: NamespaceId,
         command: &Command,
         cx: Context<'_>,
     ) -> Result<ExportRequest, Reply> {
         let (has_offsets, version) = (command.spec.name == "psync", cx.table.map.cluster_version);
+        self.is_psync = has_offsets;
         let is_replica = has_offsets || !self.rdb_only;
         let is_chunked = self.takes_chunks && !is_replica;
         if !self.takes_end_mark && !is_chunked {

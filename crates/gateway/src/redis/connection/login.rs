@@ -164,7 +164,8 @@ impl ConnectionState {
 
     /// Whether the client may still receive its export. Users can change while one runs, and its namespace can be deleted.
     pub fn may_continue_export(&mut self, cx: Context<'_>) -> bool {
-        let sync = || Command::parse([bytes::Bytes::from_static(b"sync")].into_iter().collect());
+        let words: &[&str] = if self.sync_handshake.is_psync { &["psync", "?", "-1"] } else { &["sync"] };
+        let sync = || Command::parse(words.iter().copied().map(bytes::Bytes::from).collect());
         self.follow_map(cx.table);
         !self.who.namespace.is_deleted
             && (!self.needs_review(cx.gateway) || sync().is_ok_and(|sync| self.admit(&sync, cx).is_ok()))

@@ -49,8 +49,11 @@ fn encode(
     send(Piece::Checked(keys));
     let mut sink = |chunk: Vec<u8>, summary| send(Piece::Data(chunk.into(), summary));
     let mut out = ChunkWriter::new(&mut sink);
-    if let Some(first) = shards.first().filter(|_| options.functions) {
+    if let Some(first) = shards.iter().find(|shard| options.functions && shard.slots.start == 0) {
         first.read(options, pieces, |export| export.write_functions(&mut out))?;
+    }
+    for shard in shards.iter().filter(|_| has_outlines) {
+        shard.read(options, pieces, |export| export.write_last_database(&mut out))?;
     }
     // Each snapshot is released as soon as it is written.
     for shard in shards.into_iter().filter(|_| options.keys) {

@@ -108,9 +108,10 @@ async fn open_at(
     failures: &mut BTreeMap<NodeId, u32>,
 ) -> Result<Vec<SessionHandle>, ExportError> {
     let mut opening = JoinSet::new();
-    for (position, (holder, shards)) in by_holder.into_iter().enumerate() {
+    for (holder, shards) in by_holder {
         // Every shard has the functions, and Redis refuses a file that holds a library twice.
-        let options = ExportOptions { functions: request.options.functions && position == 0, ..request.options };
+        let has_first_slot = shards.iter().any(|shard| shard.slots.start == 0);
+        let options = ExportOptions { functions: request.options.functions && has_first_slot, ..request.options };
         let (node, has_outlines) = (node.clone(), request.replica.is_some());
         opening.spawn(async move {
             let session = SessionHandle::new(&node, holder);
