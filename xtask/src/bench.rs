@@ -43,7 +43,7 @@ enum Profile {
 }
 
 /// The peers and the load generator of most rows.
-const NEEDS: &[Need] = &[Need::Python, Need::Redis, Need::Valkey91, Need::Etcd, Need::Curl, Need::Load];
+const NEEDS: &[Need] = &[Need::PythonClients, Need::Redis, Need::Valkey91, Need::Etcd, Need::Curl, Need::Load];
 /// What only some rows need, with the beginnings of their names.
 const ROW_NEEDS: &[(Need, &[&str])] = &[
     (Need::Consul, &["all", "registry-"]),

@@ -122,7 +122,7 @@ def dump(client):
         kind = client.type(key)
         found[key] = (kind, client.pexpiretime(key), READ[kind](client, key))
     server = client.get_default_node().redis_connection if isinstance(client, redis.RedisCluster) else client
-    return found | {None: (count, server.function_list(withcode=True))}
+    return found | {None: (count, sorted(server.function_list(withcode=True), key=repr))}
 
 
 def differing(expected, actual):

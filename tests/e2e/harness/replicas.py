@@ -52,7 +52,8 @@ class Replica:
 
         with suppress(TimeoutError):
             proc.wait_for("the replica to catch up", lambda: not differences(), every=0.3)
-        assert differences() == [], self.log.read_text()[-3000:]
+        found = differences()
+        assert not found, f"{found}\n{self.log.read_text()[-3000:]}"
 
 
 @contextmanager

@@ -78,7 +78,7 @@ fn annotated_default_says_the_defaults() {
     assert_eq!(accept(&uncommented.join("\n")), load(&Sources::default()).unwrap());
 }
 
-/// `POLDER_UPDATE_DOCS=1 cargo test -p server --lib documentation` writes the table anew.
+/// `POLDER_UPDATE_DOCS=1 cargo test --workspace documentation_has_the_table` writes the table anew.
 #[test]
 fn documentation_has_the_table() {
     let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../../docs/reference/settings.md");
@@ -89,7 +89,10 @@ fn documentation_has_the_table() {
     if std::env::var_os("POLDER_UPDATE_DOCS").is_some() {
         std::fs::write(&path, format!("{}{}{}", &text[..from], markdown(), &text[to..])).unwrap();
     } else {
-        assert!(text[from..to] == markdown(), "run: POLDER_UPDATE_DOCS=1 cargo test -p server --lib documentation");
+        assert!(
+            text[from..to] == markdown(),
+            "run: POLDER_UPDATE_DOCS=1 cargo test --workspace documentation_has_the_table"
+        );
     }
 }
 
