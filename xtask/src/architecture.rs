@@ -171,7 +171,20 @@ const EDGES: &[(&str, &[&str])] = &[
     // append-only file with the evaluator, over a temporary engine.
     (
         "import",
-        &["bolt", "client", "consul", "encryption", "protocol", "state", "storage", "tls", "command", "etcd", "stdx"],
+        &[
+            "bolt",
+            "client",
+            "consul",
+            "encryption",
+            "layer",
+            "protocol",
+            "state",
+            "storage",
+            "tls",
+            "command",
+            "etcd",
+            "stdx",
+        ],
     ),
     (
         "polder",
