@@ -34,9 +34,16 @@ class Side:
         """Runs SETs. Meanwhile it times writes of its own from their reply until the replica has them."""
         if not self.is_followed:
             return redis_benchmark(self.system, "set", CLIENTS, requests, pipeline, keys=KEYS)
-        with tempfile.TemporaryDirectory() as folder, following("valkey-9.1", self.system.port, Path(folder)) as replica:
+        with (
+            tempfile.TemporaryDirectory() as folder,
+            following("valkey-9.1", self.system.port, Path(folder)) as replica,
+        ):
             proc.wait_for("the replica to follow", replica.is_up)
-            with ThreadPoolExecutor(1) as pool, Connection(self.system.port) as ours, Connection(replica.port) as theirs:
+            with (
+                ThreadPoolExecutor(1) as pool,
+                Connection(self.system.port) as ours,
+                Connection(replica.port) as theirs,
+            ):
                 load = pool.submit(redis_benchmark, self.system, "set", CLIENTS, requests, pipeline, keys=KEYS)
                 while not load.done():
                     value, began = b"%d" % ours.call("INCR", "probe"), time.monotonic()

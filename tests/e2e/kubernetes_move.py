@@ -52,7 +52,9 @@ def deploy(api: Api, name: str) -> int:
     spec = {"replicas": REPLICAS, "selector": {"matchLabels": labels}, "template": template}
     _, made = api.ask("POST", DEPLOYMENTS, {"metadata": {"name": name}, "spec": spec})
     proc.wait_for(
-        f"the pods of {name}", lambda: len(api.get(PODS, labelSelector=f"app={name}")["items"]) == REPLICAS, PODS_SECONDS
+        f"the pods of {name}",
+        lambda: len(api.get(PODS, labelSelector=f"app={name}")["items"]) == REPLICAS,
+        PODS_SECONDS,
     )
     return version_of(made)
 

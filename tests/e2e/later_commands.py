@@ -92,7 +92,9 @@ def claims(rng):
         read = ["XREADGROUP", "GROUP", "g", consumer, "COUNT", rng.randint(0, 3), *rng.choice([[], [], ["NOACK"]])]
         choices = [["XADD", "s", last + 1, "f", "v"]] * 3 + [["XACK", "s", "g", entry], ["XDEL", "s", entry]]
         choices += [["XCLAIM", "s", "g", consumer, 0, entry, "IDLE", minutes * 60_000, "JUSTID"]] * 4
-        choices += [[*read, "CLAIM", rng.choice([300_000, 30_030_000, -1, "x"]), "STREAMS", "s", rng.choice(">>>0")]] * 4
+        choices += [
+            [*read, "CLAIM", rng.choice([300_000, 30_030_000, -1, "x"]), "STREAMS", "s", rng.choice(">>>0")]
+        ] * 4
         words = rng.choice(choices)
         last += words[0] == "XADD"
         yield from (words, ["XINFO", "GROUPS", "s"], ["XPENDING", "s", "g"])
@@ -113,7 +115,9 @@ def blocked_claim(port):
         client.call("XADD", "jobs", 1, "f", "v")
         client.call("XGROUP", "CREATE", "jobs", "g", 0)
         client.call("XREADGROUP", "GROUP", "g", "crashed", "STREAMS", "jobs", ">")
-        return in_minutes(client.call("XREADGROUP", "GROUP", "g", "c", "BLOCK", 0, "CLAIM", 300, "STREAMS", "jobs", ">"))
+        return in_minutes(
+            client.call("XREADGROUP", "GROUP", "g", "c", "BLOCK", 0, "CLAIM", 300, "STREAMS", "jobs", ">")
+        )
 
 
 def last_field_events(port):
@@ -123,7 +127,11 @@ def last_field_events(port):
         events = []
         for key, key_ms, field_ms, last in (("fields", 600_000, 200, b"del"), ("whole", 200, 600_000, b"expired")):
             subscriber.call("SUBSCRIBE", f"__keyspace@0__:{key}")
-            hash_commands = [("HSET", key, "a", 1), ("HPEXPIRE", key, field_ms, "FIELDS", 1, "a"), ("PEXPIRE", key, key_ms)]
+            hash_commands = [
+                ("HSET", key, "a", 1),
+                ("HPEXPIRE", key, field_ms, "FIELDS", 1, "a"),
+                ("PEXPIRE", key, key_ms),
+            ]
             client.pipeline([("MULTI",), *hash_commands, ("EXEC",)])
             while not events or events[-1] != (key, last):
                 events.append((key, subscriber.read()[2]))

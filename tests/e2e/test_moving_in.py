@@ -153,7 +153,12 @@ def test_pages_count_the_remaining_keys_as_in_etcd(source, target):
         for listed_at in (at, 0):
             start = b"paged/"
             while start:
-                asked = {"key": b64encode(start).decode(), "range_end": b64("paged0"), "limit": 70, "revision": listed_at}
+                asked = {
+                    "key": b64encode(start).decode(),
+                    "range_end": b64("paged0"),
+                    "limit": 70,
+                    "revision": listed_at,
+                }
                 page = client.ask("kv/range", asked)
                 found.append((page["count"], len(page["kvs"])))
                 start = page.get("more") and b64decode(page["kvs"][-1]["key"]) + b"\0"
@@ -242,7 +247,10 @@ def test_indexes_rise_with_every_change_of_a_result(system):
     consul = Client(system.nodes[0].consul)
     consul.register("web", Check=PASSING)
     consul.register("plain")
-    for path, change in (("catalog/service/web", "check/fail/service:web"), ("health/state/any", "service/deregister/plain")):
+    for path, change in (
+        ("catalog/service/web", "check/fail/service:web"),
+        ("health/state/any", "service/deregister/plain"),
+    ):
         before = consul.request("GET", path).index
         consul.put(f"agent/{change}")
         assert consul.request("GET", path, index=before, wait="1h").index > before

@@ -67,7 +67,7 @@ def test_replicas_follow_through_leader_kills_and_resizes(system, tmp_path):
         for replica in replicas:
             replica.assert_equal(master)
             assert replica.snapshots() == 1, system.log(0)[-3000:]
-        assert sorted(entry["port"] for entry in external_replicas(master)) == sorted(replica.port for replica in replicas)
+        assert {entry["port"] for entry in external_replicas(master)} == {replica.port for replica in replicas}
         assert master.wait(3, 100) == 2
 
 
@@ -160,8 +160,8 @@ def test_cluster_nodes_can_list_followers_that_serve_reads():
         system.settle()
         connect(system.nodes[0], sharded=True).set("key", "v")
         with Connection(system.nodes[0].cluster) as client:
-            slot, lines = client.call("CLUSTER", "KEYSLOT", "key"), client.call("CLUSTER", "NODES").decode().splitlines()
-        nodes = [line.split() for line in lines]
+            slot = client.call("CLUSTER", "KEYSLOT", "key")
+            nodes = [line.split() for line in client.call("CLUSTER", "NODES").decode().splitlines()]
         assert len({node[0] for node in nodes}) == len(nodes)
         bounds = [(node, [int(end) for end in slots.split("-")]) for node in nodes for slots in node[8:]]
         [master] = [node for node, ends in bounds if ends[0] <= slot <= ends[-1]]
