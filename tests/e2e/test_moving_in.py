@@ -187,6 +187,29 @@ def test_consul_keeps_its_indexes_and_locks(system):
     assert target.get("kv/lock")[0]["LockIndex"] == 2
 
 
+def test_a_lock_outlasts_its_instances_registration_and_another_import_takes_nothing_back(system):
+    target = Client(system.nodes[0].consul)
+    with RealConsul() as real:
+        source = real.client()
+        source.register("web", Check=PASSING)
+        proc.wait_for("Consul's catalog", lambda: source.get("health/checks/web"))
+        session = source.put("session/create", {"Checks": ["serfHealth", "service:web"]})["ID"]
+        assert all(source.put(f"kv/{key}", b"v", acquire=session) for key in ("kept", "released"))
+        source.put("kv/same", b"v")
+        location = f"consul://{LOOPBACK}:{source.port}"
+        run_import(system, location, target.port)
+        target.register("web", Check=PASSING)
+        assert target.put("kv/released", b"v", release=session)
+        assert all(target.put("kv/same", value) for value in (b"w", b"v"))
+        before = target.get("kv/?recurse")
+        again = subprocess.run(import_words(system, location, target.port), capture_output=True, text=True, check=False)
+    assert "key released: the target has another value or holder" in again.stdout + again.stderr
+    assert (target.get("kv/?recurse"), before[0]["Session"]) == (before, session)
+    assert target.get(f"session/info/{session}")[0]["NodeChecks"] == ["serfHealth", "service:web"]
+    target.put("agent/check/fail/service:web")
+    proc.wait_for("the failed check to release the lock", lambda: "Session" not in target.get("kv/kept")[0])
+
+
 @pytest.mark.parametrize("path", ["catalog/deregister", "agent/force-leave/h4"])
 def test_removing_a_node_releases_its_locks(system, path):
     consul = Client(system.nodes[0].consul)

@@ -185,6 +185,8 @@ def test_a_transaction_arrives_whole_and_a_script_as_its_effects(single):
         master.eval("redis.call('INCRBY', 'a', 41) redis.call('INCR', 'a') redis.call('SET', 'b', 'v')", 0)
         commands = [feed.read() for _ in range(5)]
         assert commands == [[b"MULTI"], [b"SELECT", b"0"], [b"SET", b"a", b"42"], [b"SET", b"b", b"v"], [b"EXEC"]]
+        master.hsetex("h", "f", "v", ex=9_000)
+        assert [feed.read()[0] for _ in range(5)] == [b"MULTI", b"DEL", b"HSET", b"HPEXPIREAT", b"EXEC"]
         feed.send(encode("REPLCONF", "ACK", "nothing"))
         assert feed.closed_by_peer()
     with pytest.raises(redis.ResponseError, match="capa eof"):

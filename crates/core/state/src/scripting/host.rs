@@ -81,6 +81,8 @@ impl Caller<'_, '_> {
         if let Some(read_keys) = &mut self.read_keys {
             read_keys.check(self.ctx, command)?;
         }
+        // What a script reads can end up in its writes.
+        crate::sites::check_time(self.ctx, command)?;
         dispatch::run(self.ctx, command)
     }
 

@@ -46,6 +46,7 @@ pub use relays::Ack;
 pub use status::{PeerStatus, Status};
 pub use tombstones::count_tombstones;
 pub use unconfirmed::UnconfirmedTime;
+pub(crate) use unconfirmed::check_time;
 pub use uses::KeyUse;
 
 pub(crate) use absorption::{absorb, expect_cells, has_only_own_cells, is_cell, visit_payload};

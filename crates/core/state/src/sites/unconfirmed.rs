@@ -21,8 +21,14 @@ pub struct UnconfirmedTime {
     pub since_ms: u64,
 }
 
+/// Fails if a command of a script that may write names a key that may still be alive.
+pub(crate) fn check_time(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome<()> {
+    let time = if ctx.journal.is_recording() { ctx.staging()?.overlay.unconfirmed_time } else { None };
+    time.map_or(Ok(()), |time| time.check_sources(ctx, cmd))
+}
+
 impl UnconfirmedTime {
-    /// Fails if a write would read or change a key that may still be alive.
+    /// Fails if a command would read or change a key that may still be alive.
     pub(super) fn check_sources(self, ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome<()> {
         let is_read = |key: &KeyUse| key.flags.iter().any(|flag| matches!(flag, KeyFlag::Ro | KeyFlag::Rw));
         cmd.spec.key_uses(&cmd.args).unwrap_or_default().into_iter().filter(is_read).try_for_each(|key| {

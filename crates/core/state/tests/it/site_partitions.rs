@@ -168,6 +168,7 @@ fn a_site_with_an_unconfirmed_clock_replaces_no_live_key() {
         ("SADD k a", "SUNIONSTORE other k"),
         ("SET k v", "COPY lasting k"),
         ("HSET k a 1 b 2", "HDEL k a"),
+        ("SET k v", "EVAL \"return redis.call('SET', 'lasting', redis.call('GET', 'k') or 'absent')\" 0"),
     ];
     for ((creation, write), is_swept) in keys.into_iter().flat_map(|key| [(key, false), (key, true)]) {
         let mut sites = Sites::new();

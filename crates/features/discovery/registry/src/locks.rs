@@ -34,7 +34,7 @@ fn uuid(random: &[u8]) -> String {
 
 /// Why a session's checks do not allow it, if so.
 pub(crate) fn failed_check(view: &View, session: &LockSession) -> Option<String> {
-    session.checks().find_map(|id| match view.find_check(&session.node, id).and_then(|key| view.check(&key)) {
+    session.checks().find_map(|id| match view.find_check(session.node_of(id), id).and_then(|key| view.check(&key)) {
         None => Some(format!("Missing check '{id}' registration")),
         Some(entry) => (entry.check.status() == Status::Critical).then(|| format!("Check '{id}' is in critical state")),
     })

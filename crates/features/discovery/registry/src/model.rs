@@ -347,11 +347,20 @@ pub struct LockSession {
     /// The same, for checks of instances.
     #[prost(string, repeated, tag = "9")]
     pub service_checks: Vec<String>,
+    /// The nodes of those checks that have moved with their instance, by check ID.
+    #[prost(btree_map = "string, string", tag = "10")]
+    pub moved_checks: std::collections::BTreeMap<String, String>,
 }
 
 impl LockSession {
     /// The check of Consul's agents. It is not stored, and always passes.
     pub const AGENT_CHECK: &str = "serfHealth";
+
+    /// The node that has one of its checks.
+    #[must_use]
+    pub fn node_of(&self, check: &str) -> &str {
+        self.moved_checks.get(check).unwrap_or(&self.node)
+    }
 
     /// The checks that can end it.
     pub fn checks(&self) -> impl Iterator<Item = &str> {

@@ -205,6 +205,10 @@ pub fn session(mut fields: Fields, own_node: String) -> Result<LockSession, Erro
     let ttl = ttl.ok_or_else(|| Error::rejected(format!("Session TTL {} is not a duration", quoted(&ttl_text))))?;
     let node: String = fields.get("Node")?;
     let service_checks = fields.objects("ServiceChecks")?.into_iter().map(|mut check| check.get("ID"));
+    let mut node_checks: Vec<String> = fields.get("NodeChecks")?;
+    let more: Vec<String> = fields.get("Checks")?;
+    let more = Vec::from_iter(more.into_iter().filter(|id| !node_checks.contains(id)));
+    node_checks.extend(more);
     Ok(LockSession {
         id: String::new(),
         name: fields.get("Name")?,
@@ -213,7 +217,8 @@ pub fn session(mut fields: Fields, own_node: String) -> Result<LockSession, Erro
         deletes_keys,
         ttl_ms: millis(ttl),
         ttl_text,
-        node_checks: [fields.get::<Vec<String>>("NodeChecks")?, fields.get("Checks")?].concat(),
+        node_checks,
+        moved_checks: Default::default(),
         service_checks: service_checks.collect::<Result<_, _>>()?,
     })
 }

@@ -41,7 +41,8 @@ fn encode(
     let send = |piece| drop(pieces.blocking_send(Ok(piece)));
     let mut keys = 0;
     for shard in &shards {
-        keys += shard.read(options, pieces, |export| export.check())?;
+        let checked = shard.read(options, pieces, |export| Ok(export.check()))?;
+        keys += checked.map_err(|error| shard.refusal(&error, has_outlines))?;
     }
     for shard in shards.iter().filter(|_| has_outlines) {
         shard.read(options, pieces, |export| shard.send_outline(export, send))?;
@@ -89,7 +90,15 @@ impl ShardSnapshot {
     ) -> Result<T, ExportError> {
         let view = Cancellable { snapshot: &self.snapshot, pieces };
         let export = ShardExport::new(&view, self.layout, self.slots, self.snapshot.applied().stamp_ms, options);
-        export.and_then(|export| work(&export)).map_err(|error| match error {
+        export.and_then(|export| work(&export)).map_err(|error| self.refusal(&error, false))
+    }
+
+    fn refusal(&self, error: &export::ExportError, is_for_replica: bool) -> ExportError {
+        match error {
+            // A replica logs only 256 bytes.
+            export::ExportError::FieldExpiry { .. } if is_for_replica => ExportError::Target(format!(
+                "{error}; use Redis 7.4 or Valkey 9, after `CONFIG SET rdb-export-target redis` or valkey on Polder"
+            )),
             export::ExportError::FieldExpiry { .. } => ExportError::Target(format!(
                 "{error}, which needs Redis 7.4 or Valkey 9, and their formats differ; {}, or --drop-field-expiry",
                 remedy("redis or valkey")
@@ -105,7 +114,7 @@ impl ShardSnapshot {
             export::ExportError::Engine(error) => {
                 ExportError::Failed(format!("shard {} cannot be read: {error}", self.shard.0))
             }
-        })
+        }
     }
 }
 

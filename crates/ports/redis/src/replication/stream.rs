@@ -5,6 +5,7 @@ use super::logs::Entries;
 use crate::export::{ExportError, Outline};
 use bytes::Bytes;
 use cluster::NamespaceId;
+use command::export::ExportOptions;
 use gateway::ExportRequest;
 use host::{Node, clock};
 use node::Reservation;
@@ -70,7 +71,10 @@ struct Output {
 
 impl Stream {
     pub(super) fn open(node: &Arc<Node>, request: &ExportRequest, id: String) -> Attachment {
-        let translator = Translator::new(request.options, format!("polder-{id}"));
+        // A client that announces no port is a tool, which reads any command. The newest target has them all.
+        let is_tool = request.replica.as_ref().is_some_and(|replica| replica.port == 0);
+        let target = "valkey".parse().ok().filter(|_| is_tool).unwrap_or(request.options.target);
+        let translator = Translator::new(ExportOptions { target, ..request.options }, format!("polder-{id}"));
         let (memory, milestones) = (node.memory.budget.reserve(0), VecDeque::from([(0, clock::now())]));
         let output = Output {
             backlog: Backlog::default(),

@@ -56,8 +56,7 @@ impl Task {
                 let why = if is_private { "the target format cannot hold the data".into() } else { error.to_string() };
                 if request.replica.is_some() {
                     tracing::warn!(
-                        event = "replica-lost",
-                        client,
+                        event = "replica-lost", client, namespace = request.namespace, address = %self.channel.remote_addr(),
                         error = why,
                         "a Redis replica's connection has ended"
                     );

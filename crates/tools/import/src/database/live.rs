@@ -59,9 +59,9 @@ pub fn copy(address: &Address, options: &Options, control: &Control) -> Result<R
     if checkpoints.find()?.is_none() && !options.replace {
         check_empty(&mut target)?;
     }
+    let oldest = oldest_revision(&mut source)?;
     checkpoints.save(Place::File(Position::default()), Report::default())?;
 
-    let oldest = oldest_revision(&mut source)?;
     let mut history = History::begin(&mut target, oldest, control)?;
     let mut listing = Listing::at(oldest);
     while let Some(kv) = listing.next(&mut source)? {

@@ -199,6 +199,7 @@ impl Registry {
             let strays = origin.strays(plan.view, service);
             plan.revive_node(&key.node);
             let checks = &plan.take_over(&strays, known.is_none(), checks, *replaces_checks)?;
+            strays.first().into_iter().for_each(|stray| plan.move_sessions(stray, &key.node, checks));
             if *replaces_checks {
                 let others = known.into_iter().flat_map(|known| known.instance.checks.values());
                 let is_replaced = |old: &Check| !old.is_maintenance() && checks.iter().all(|check| check.id != old.id);

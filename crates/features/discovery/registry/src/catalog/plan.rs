@@ -102,6 +102,20 @@ impl Plan<'_> {
         Ok(checks)
     }
 
+    /// Binds the sessions that depend on an instance's checks to those of its replacement on `node`, so that their locks stay.
+    pub fn move_sessions(&mut self, from: &InstanceKey, node: &str, checks: &[Check]) {
+        let is_kept =
+            |id: &str| self.view.check(&from.check(id)).is_some() && checks.iter().any(|check| check.id == id);
+        for session in self.view.sessions() {
+            let moved = Vec::from_iter(session.checks().filter(|id| session.node_of(id) == from.node && is_kept(id)));
+            if !moved.is_empty() {
+                let (key, mut rebound) = (keys::session(&session.id), session.value.clone());
+                rebound.moved_checks.extend(moved.into_iter().map(|id| (id.to_owned(), node.to_owned())));
+                self.steps.txn.if_revision(key.clone(), session.modify_index).put(key, rebound.encode_to_vec());
+            }
+        }
+    }
+
     /// Notes that the transaction deletes or replaces the heartbeats of these checks.
     pub fn release<'c>(&mut self, checks: impl IntoIterator<Item = &'c CheckEntry>) {
         let lasting = checks.into_iter().filter(|entry| entry.check.ttl_ms > EXPIRING_TTL_MS_MAX);

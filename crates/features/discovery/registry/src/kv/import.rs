@@ -21,7 +21,7 @@ const INDEX_MAX: i64 = 1 << 52;
 pub struct Import {
     /// That registry's index. Every later change gets a higher one.
     pub index: i64,
-    /// Whether keys with another value or holder are overwritten.
+    /// Whether keys that exist are overwritten.
     pub replaces: bool,
     /// Sessions, each with the index that created it. Their TTLs start again.
     pub sessions: Vec<(LockSession, i64)>,
@@ -134,13 +134,16 @@ impl Registry {
             BTreeMap::from_iter(known.into_iter().flatten().filter_map(Entry::of).map(|it| (it.key, it.record)));
         for Entry { key, mut record, create_index, modify_index } in import.entries {
             let differs = |known: &Record| {
-                (&known.value, known.flags) != (&record.value, record.flags)
-                    || ![record.session.as_str(), ""].contains(&known.session.as_str())
+                (&known.value, known.flags, &known.session) != (&record.value, record.flags, &record.session)
             };
-            let conflict = "the target has another value; --replace overwrites it";
+            let conflict = "the target has another value or holder; --replace overwrites it";
             let invalid = Operation::new(Verb::Set, &key).check(&Permissions::ALL).err().map(|error| error.to_string());
             if let Some(why) = invalid.or_else(|| known.get(&key).is_some_and(differs).then(|| conflict.to_owned())) {
                 omissions.keys.insert(key, why);
+                continue;
+            }
+            // An equal key may have been written since, and its index must not fall.
+            if known.contains_key(&key) {
                 continue;
             }
             let indexes = (create_index, modify_index);
