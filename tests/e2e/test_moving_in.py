@@ -210,6 +210,20 @@ def test_a_lock_outlasts_its_instances_registration_and_another_import_takes_not
     proc.wait_for("the failed check to release the lock", lambda: "Session" not in target.get("kv/kept")[0])
 
 
+def test_a_replaced_key_gets_a_higher_index(system):
+    target = Client(system.nodes[0].consul)
+    with RealConsul() as real, ThreadPoolExecutor(1) as pool:
+        location = f"consul://{LOOPBACK}:{real.client().port}"
+        real.client().put("kv/key", b"old")
+        run_import(system, location, target.port)
+        target.put("kv/key", b"new")
+        before = target.request("GET", "kv/key").index
+        blocked = pool.submit(target.get, "kv/key", index=before, wait="1h")
+        run_import(system, location, target.port, "--replace")
+        [entry] = blocked.result()
+    assert (entry["Value"], entry["ModifyIndex"] > before) == (b64("old"), True)
+
+
 @pytest.mark.parametrize("path", ["catalog/deregister", "agent/force-leave/h4"])
 def test_removing_a_node_releases_its_locks(system, path):
     consul = Client(system.nodes[0].consul)

@@ -1,6 +1,7 @@
 """Unchanged Redis and Valkey servers follow a namespace with REPLICAOF."""
 
 import signal
+import time
 from contextlib import ExitStack
 
 import pytest
@@ -108,6 +109,11 @@ def test_what_a_replica_cannot_load_is_named_in_its_log(single, tmp_path):
         proc.wait_for("the replica to follow", replica.is_up)
         master.hexpire("cart", 9_000, "item")
         proc.wait_for("the reason", lambda: "'cart' in database 0 has fields that expire" in replica.log.read_text())
+        master.config_set("rdb-export-target", "redis")
+        began = time.monotonic()
+        proc.wait_for("six attempts", lambda: replica.log.read_text().count("Can't handle RDB format") >= 6)
+        assert time.monotonic() - began >= 1, "the attempts are paced"
+        master.config_set("rdb-export-target", "any")
         master.hpersist("cart", "item")
         master.set("after", 1)
         proc.wait_for("the replica to follow again", lambda: replica.is_up() and replica.client().get("after"))

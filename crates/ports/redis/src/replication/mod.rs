@@ -18,12 +18,15 @@ pub use stream::{Attachment, Stream};
 
 use crate::export::ExportError;
 use gateway::ExportRequest;
-use host::Node;
+use host::{Node, clock};
 use parking_lot::Mutex;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// The streams of one node.
 const STREAMS_MAX: usize = 4;
+/// A replica that is refused, or cannot load its snapshot, asks again at once.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// The streams that a node serves, oldest first.
 pub struct Streams {
@@ -44,6 +47,12 @@ impl Streams {
     /// # Errors
     /// The node is at its limit.
     pub async fn open(&self, request: &ExportRequest, id: String) -> Result<Attachment, ExportError> {
+        let has_just_failed =
+            |stream: &Arc<Stream>| !stream.is_attached() && clock::now().since(stream.opened_at) < RETRY_PAUSE;
+        let is_retry = self.open.lock().iter().any(has_just_failed);
+        if is_retry {
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
         let attachment = {
             let mut open = self.open.lock();
             open.retain(|stream| stream.check().is_ok());

@@ -33,6 +33,7 @@ pub struct Stream {
     pub id: String,
     pub(super) namespace: NamespaceId,
     pub(super) node: Arc<Node>,
+    pub(super) opened_at: Mono,
     /// Names its holds on the logs.
     pub(super) reader: u64,
     /// `None` once the stream has ended. It is locked before `output`.
@@ -89,6 +90,7 @@ impl Stream {
             id,
             namespace: request.namespace,
             node: node.clone(),
+            opened_at: clock::now(),
             translation: Mutex::new(Some(Translation { translator, progress: BTreeMap::new(), is_started: false })),
             output: Mutex::new(output),
             appended: Notify::new(),

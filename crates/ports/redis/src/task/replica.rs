@@ -18,16 +18,12 @@ use host::clock;
 use protocol::resp::Decoder;
 use std::future::poll_fn;
 use std::sync::Arc;
-use std::time::Duration;
 use stdx::Mono;
 use tokio::io::ReadBuf;
 use tokio::time::sleep;
 
 /// A replica sends only acknowledgements, so more than this is no part of one.
 const INPUT_BYTES_MAX: usize = 4_096;
-
-/// A replica that is refused asks again at once.
-const REFUSAL_DELAY: Duration = Duration::from_secs(1);
 
 /// What a replica has sent.
 struct Input {
@@ -64,11 +60,7 @@ impl Task {
             self.write_export(b"+CONTINUE\r\n").await?;
         } else {
             let sent = self.stream_export(exports, request, Some(&attachment.stream), position).await;
-            if let Err(error) = sent {
-                attachment.stream.end("its snapshot was not sent");
-                sleep(REFUSAL_DELAY).await;
-                return Err(error);
-            }
+            sent.inspect_err(|_| attachment.stream.end("its snapshot was not sent"))?;
         }
         let mut input =
             Input { decoder: Decoder::new(), buffer: BytesMut::new(), heard_at: clock::now(), is_online: is_resumed };

@@ -2,7 +2,7 @@
 //!
 //! Invariant: a key arrives with its lock only if the session is valid, or arrives in the same write.
 
-use super::{Entry, OPERATIONS_MAX, Operation, Record, Verb};
+use super::{Entry, OPERATIONS_MAX, Operation, Verb};
 use crate::locks::{TTL_FACTOR, failed_check, validate_session};
 use crate::model::LockSession;
 use crate::{ATTEMPTS_MAX, Error, Registry, keys};
@@ -15,6 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// A higher index would leave no room below the numbers that JSON holds exactly.
 const INDEX_MAX: i64 = 1 << 52;
+const CONFLICT: &str = "the target has another value or holder; --replace overwrites it";
 
 /// A part of another registry.
 #[derive(Clone, Debug, Default)]
@@ -124,27 +125,27 @@ impl Registry {
         omissions: &mut Omissions,
     ) -> Result<(), Error> {
         let mut reads = Txn::default();
-        import
-            .entries
-            .iter()
-            .filter(|_| !import.replaces)
-            .for_each(|entry| _ = reads.read(Span::key(keys::kv(&entry.key))));
+        import.entries.iter().for_each(|entry| _ = reads.read(Span::key(keys::kv(&entry.key))));
         let known = if reads.is_empty() { Vec::new() } else { self.keyspace.commit(reads).await?.reads };
         let known =
-            BTreeMap::from_iter(known.into_iter().flatten().filter_map(Entry::of).map(|it| (it.key, it.record)));
-        for Entry { key, mut record, create_index, modify_index } in import.entries {
-            let differs = |known: &Record| {
-                (&known.value, known.flags, &known.session) != (&record.value, record.flags, &record.session)
-            };
-            let conflict = "the target has another value or holder; --replace overwrites it";
-            let invalid = Operation::new(Verb::Set, &key).check(&Permissions::ALL).err().map(|error| error.to_string());
-            if let Some(why) = invalid.or_else(|| known.get(&key).is_some_and(differs).then(|| conflict.to_owned())) {
-                omissions.keys.insert(key, why);
+            BTreeMap::from_iter(known.into_iter().flatten().filter_map(Entry::of).map(|it| (it.key.clone(), it)));
+        let next_index = self.keyspace.revision(Consistency::Linearizable).await? + 1;
+        for Entry { key, mut record, create_index, mut modify_index } in import.entries {
+            if let Err(invalid) = Operation::new(Verb::Set, &key).check(&Permissions::ALL) {
+                omissions.keys.insert(key, invalid.to_string());
                 continue;
             }
-            // An equal key may have been written since, and its index must not fall.
-            if known.contains_key(&key) {
-                continue;
+            if let Some(Entry { record: old, modify_index: old_index, .. }) = known.get(&key) {
+                if (&old.value, old.flags, &old.session) == (&record.value, record.flags, &record.session) {
+                    continue;
+                }
+                if !import.replaces {
+                    omissions.keys.insert(key, CONFLICT.to_owned());
+                    continue;
+                }
+                // No index of a key may fall.
+                record.lock_index = record.lock_index.max(old.lock_index);
+                modify_index = if modify_index > *old_index { modify_index } else { next_index };
             }
             let indexes = (create_index, modify_index);
             if holders.contains(&record.session) {
