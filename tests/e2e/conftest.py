@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from .harness import proc
 from .harness.parts import Program
 
 PLAN = json.loads(Path(os.environ["E2E_PLAN"]).read_text()) if "E2E_PLAN" in os.environ else []
@@ -19,6 +20,13 @@ PART_OF_FILE = {part["file"]: part["name"] for part in PLAN if "file" in part}
 PROGRAMS_FILE = "test_parts.py"
 FAILURE_CHARACTERS_MAX = 1000
 CPU_READINGS = [0.0]
+
+
+@pytest.fixture(scope="module", autouse=True)
+def released_ports() -> Generator[None, None, None]:
+    """A worker runs many files, whose clusters would otherwise use up the ports."""
+    yield
+    proc.release_ports()
 
 
 def part_of(nodeid: str) -> str:

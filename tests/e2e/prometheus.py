@@ -24,6 +24,7 @@ LINTED = [
     "polder_cpu_microseconds_total",
     "polder_log_sync_microseconds",
     "polder_round_trip_microseconds",
+    "etcd_debugging_mvcc_keys_total",
     "etcd_debugging_mvcc_slow_watcher_total",
     "etcd_debugging_mvcc_watcher_total",
     "etcd_server_proposals_applied_total",

@@ -65,6 +65,12 @@ def _reserve(port):
     return None
 
 
+def release_ports():
+    """Gives back the ports of all clusters that this process has had."""
+    while _ports_given:
+        _ports_given.pop().close()
+
+
 def free_base_port(offsets):
     """A port number P below the ephemeral range such that P + o is free for each offset, and is given to no other cluster, whichever
     process of these tests runs it."""

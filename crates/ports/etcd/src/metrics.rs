@@ -109,8 +109,9 @@ fn node(node: &Node, metrics: &mut Registry) {
     metrics
         .gauges("etcd_server_version", "The reported release of etcd.")
         .set(&[("server_version", &versions.etcd)], true);
-    let cluster = [("cluster_version", versions.etcd_cluster())];
-    metrics.gauges("etcd_cluster_version", "The reported cluster version of etcd.").set(&cluster, true);
+    metrics
+        .gauges("etcd_cluster_version", "The reported cluster version of etcd.")
+        .set(&[("cluster_version", versions.etcd_cluster())], true);
     metrics.gauges("etcd_server_id", "This node's member ID.").set(&[("server_id", &id)], true);
     metrics.gauge("process_resident_memory_bytes", "Resident memory.", node.gateway.usage().resident);
     metrics.histogram("etcd_disk_wal_fsync_duration_seconds", "Fsyncs of the logs.", &node.meters.sync_times);
