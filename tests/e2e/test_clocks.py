@@ -128,8 +128,38 @@ def test_a_cut_off_site_that_starts_ahead_replaces_no_key(is_reboot):
             assert site.call("HKEYS", "cart") == ([b"a"] if is_reboot else [b"a", b"b"])
             assert site.call("GET", "count") == (b"5" if is_reboot else b"7")
             assert [site.call("TTL", key) for key in ("cart", "count")] == pytest.approx([HOUR] * 2, abs=SLACK)
-            assert is_reboot or site.call("TTL", "code") == pytest.approx(HOUR, abs=SLACK)
+            proc.wait_for("the new TTL", lambda site=site: abs(site.call("TTL", "code") - HOUR) < SLACK)
         assert connections[1].call("HSET", "cart", "c", 3) == 1
+
+
+@pytest.mark.parametrize("error", [2 * HOUR, -2 * HOUR])
+def test_a_rebooted_site_keeps_its_new_ttls_when_it_learns_the_time(error):
+    with SteppedNodes(SETTINGS, zones=sites.REGIONS).start() as system:
+        sites.create(system.nodes[0], "carts", sites=sites.REGIONS)
+        sites.synchronize(*(sites.log_in(node, "carts") for node in system.nodes))
+        proc.wait_for("the saved time", system.saved_time(1).exists)
+        system.kill_everything()
+        system.reboot(1)
+        # A site's time is never before its log, so it is behind only if the other clocks have run on.
+        system.step(abs(error), *((1,) if error > 0 else (0, 2)))
+        for index in (0, 2):
+            system.reboot(index)
+
+        system.start_node(1)
+        proc.wait_for("the site", lambda: system.status(1) and system.get(1, "/readyz?namespace=carts")[0] == 200)
+        with sites.log_in(system.nodes[1], "carts") as us:
+            us.pipeline([("SET", f"session:{n}", "v", "EX", HOUR) for n in range(3000)])
+            us.call("SET", "code", "v", "PX", 300)
+            proc.wait_for("the code to expire", lambda: us.call("GET", "code") is None)
+        for index in (0, 2):
+            system.start_node(index)
+        system.settle()
+
+        for node in system.nodes:
+            with sites.log_in(node, "carts") as site:
+                ttls = [("TTL", f"session:{n}") for n in range(3000)]
+                proc.wait_for("the TTLs", lambda s=site, c=ttls: all(abs(ttl - HOUR) < SLACK for ttl in s.pipeline(c)))
+                proc.wait_for("the code to stay expired", lambda site=site: site.call("GET", "code") is None)
 
 
 @pytest.mark.parametrize("nodes", [1, 3])

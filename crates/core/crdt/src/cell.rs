@@ -40,6 +40,13 @@ impl Cell {
         self.deadlines.write(dot, time, Deadline { at: deadline, renewed });
     }
 
+    /// Corrects the winning deadline. It keeps its rank among concurrent writes.
+    pub fn move_deadline(&mut self, dot: Dot, at: u64) {
+        if let Some((time, old)) = self.deadlines.time().zip(self.deadlines.winner().copied()) {
+            self.deadlines.write(dot, time, Deadline { at: Some(at), ..old });
+        }
+    }
+
     /// Replaces both at one time, so that they win or lose together.
     pub fn set_with_deadline(&mut self, dot: Dot, now: u64, value: Bytes, deadline: Option<u64>) {
         let time = self.deadlines.next_time(self.values.next_time(now));

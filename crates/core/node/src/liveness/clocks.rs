@@ -23,14 +23,14 @@ impl Liveness {
             WallOffset::between(now, latest_ms.saturating_mul(1000))
         });
         let ClockStatus { state, retention, known, .. } = self.clock.status();
-        let earliest = known.map(|known| known.earliest).zip(self.clock.started());
+        let known = known.zip(self.clock.started());
         // A shard must not wait for a majority of all nodes, which it does not need otherwise.
         let led = replicas().filter(|shard| state < ClockState::Holdover && shard.leader() == Some(self.shared.node));
         self.rounds_led =
             led.map(|shard| (shard.id, self.rounds_led.get(&shard.id).map_or(0, |n| n.saturating_add(1)))).collect();
         for shard in replicas() {
             let is_checked = state >= ClockState::Holdover || self.rounds_led.get(&shard.id) >= Some(&LEADER_ROUNDS);
-            shard.time.set_earliest(earliest);
+            shard.time.set_known(known);
             shard.time.set_trust(is_checked.then_some(now), state == ClockState::Synchronised);
             shard.time.set_retention(retention);
         }

@@ -44,6 +44,7 @@ mod resharding;
 mod restore;
 mod rewind;
 mod role;
+mod site_clock;
 mod streams;
 mod sweeper;
 mod system;

@@ -1,10 +1,11 @@
 //! A shard's time on one replica: the cluster time, but never behind the stamps of its log.
 
+use super::KnownTime;
 use parking_lot::Mutex;
-use state::sites::UnconfirmedTime;
+use state::sites::{SiteTime, UnconfirmedTime};
 use std::sync::atomic::Ordering::{Acquire, Release};
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use stdx::{Mono, WallMs, WallOffset};
+use stdx::{Mono, WallMs};
 
 /// A shard whose time is further ahead of the cluster time is rewound. A smaller lead is slewed away.
 pub const REWIND_ABOVE_MS: u64 = 5_000;
@@ -30,8 +31,8 @@ pub struct ShardTime {
     is_disputed: AtomicBool,
     /// See `ClockStatus::retention`.
     retention_ms: AtomicU64,
-    /// See `KnownTime::earliest`. With it, the start of the process.
-    earliest: Mutex<Option<(WallOffset, Mono)>>,
+    /// With it, the start of the process.
+    known: Mutex<Option<(KnownTime, Mono)>>,
 }
 
 impl ShardTime {
@@ -64,22 +65,23 @@ impl ShardTime {
     /// a time that is not before the saved one.
     pub(crate) fn needs_rewind(&self, now: Mono, wall: WallMs, stamp_ms: u64, is_site: bool) -> bool {
         let is_possible =
-            || self.earliest.lock().is_some_and(|(earliest, _)| earliest.wall(now).0 <= wall.0 + REWIND_ABOVE_MS);
+            || self.known.lock().is_some_and(|(known, _)| known.earliest.wall(now).0 <= wall.0 + REWIND_ABOVE_MS);
         self.read_ms(wall, stamp_ms).saturating_sub(wall.0) > REWIND_ABOVE_MS
             && wall >= PLAUSIBLE_FROM
             && (!self.is_disputed.load(Acquire) || is_site && self.is_checked() && is_possible())
     }
 
-    /// `None` unless the shard's time may be far ahead of the true time.
-    pub(crate) fn unconfirmed(&self, now: Mono, wall: WallMs, stamp_ms: u64) -> Option<UnconfirmedTime> {
-        let ((earliest, started), now_ms) = ((*self.earliest.lock())?, self.read_ms(wall, stamp_ms));
-        let lead_ms = now_ms.saturating_sub(earliest.wall(now).0);
+    /// How far a site can rely on its time, which is `now_ms`.
+    pub(crate) fn site_time(&self, now: Mono, now_ms: u64) -> SiteTime {
+        let Some((known, started)) = *self.known.lock() else { return SiteTime::default() };
+        let lead_ms = now_ms.saturating_sub(known.earliest.wall(now).0);
         let since_ms = now_ms.saturating_sub(now.since(started).as_millis() as u64);
-        (lead_ms > REWIND_ABOVE_MS).then_some(UnconfirmedTime { lead_ms, since_ms })
+        let unconfirmed = (lead_ms > REWIND_ABOVE_MS).then_some(UnconfirmedTime { lead_ms, since_ms });
+        SiteTime { is_provisional: !known.is_exact || unconfirmed.is_some(), unconfirmed }
     }
 
-    pub(crate) fn set_earliest(&self, earliest: Option<(WallOffset, Mono)>) {
-        *self.earliest.lock() = earliest;
+    pub(crate) fn set_known(&self, known: Option<(KnownTime, Mono)>) {
+        *self.known.lock() = known;
     }
 
     /// Falls back to the stamps of the log.

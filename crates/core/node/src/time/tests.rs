@@ -155,7 +155,7 @@ fn a_wrong_clock_is_not_confirmed_by_its_own_stamps() {
 fn only_a_site_is_rewound_without_a_majority() {
     let (time, now_ms) = (ShardTime::default(), TRUE_US as u64 / 1000);
     time.set_trust(Some(Mono(0)), false);
-    time.set_earliest(Some((WallOffset(TRUE_US), Mono(0))));
+    time.set_known(Some((KnownTime { earliest: WallOffset(TRUE_US), is_exact: false }, Mono(0))));
     let rewinds = |wall_ms, is_site| time.needs_rewind(Mono(0), WallMs(wall_ms), now_ms + 60_000, is_site);
     assert_eq!([rewinds(now_ms, true), rewinds(now_ms, false), rewinds(now_ms - 60_000, true)], [true, false, false]);
 }

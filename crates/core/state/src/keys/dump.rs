@@ -9,6 +9,7 @@ use crate::parse::{int_arg, is};
 use crate::rdb::{self, Value};
 use crate::records::{Head, Name, Record, Type, meta_position};
 use crate::reply::{Outcome, SYNTAX, fail, fail_with};
+use crate::sites;
 use crate::{hashes, lists, sets, streams, strings, zsets};
 use bytes::Bytes;
 use command::{Command, Reply};
@@ -97,6 +98,9 @@ pub(super) fn restore(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
         at if options.absolute => Some(at),
         ttl => Some(ttl.saturating_add(ctx.env.now_ms)),
     };
+    if let Some(at) = expire_ms {
+        if options.absolute { sites::check_date(ctx, at) } else { sites::note_ttl(ctx, at) }?;
+    }
     if expire_ms.is_some_and(|at| at <= ctx.env.now_ms) {
         if let Some(old) = &old {
             ctx.remove(&name, old)?;

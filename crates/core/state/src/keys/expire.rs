@@ -5,6 +5,7 @@ use crate::notifications::Event;
 use crate::parse::{int_arg, is};
 use crate::records::{Head, Name, Record};
 use crate::reply::{Outcome, fail, fail_with, invalid_expire, shown};
+use crate::sites;
 use crate::strings;
 use bytes::Bytes;
 use command::{Command, Reply};
@@ -74,12 +75,13 @@ fn set(ctx: &mut Ctx<'_>, cmd: &Command, unit_ms: i64, base_ms: u64) -> Outcome 
     if !condition.allows(old.head.expire_ms, at) {
         return Ok(Reply::Integer(0));
     }
-    match u64::try_from(at) {
-        Ok(at) if at > ctx.env.now_ms => {
-            change_expiry(ctx, &name, &old, Some(at))?;
-            ctx.notify(Event::generic("expire"), &name)?;
-        }
-        _ => ctx.remove(&name, &old)?,
+    let at = u64::try_from(at).unwrap_or(0);
+    if base_ms == 0 { sites::check_date(ctx, at) } else { sites::note_ttl(ctx, at) }?;
+    if at > ctx.env.now_ms {
+        change_expiry(ctx, &name, &old, Some(at))?;
+        ctx.notify(Event::generic("expire"), &name)?;
+    } else {
+        ctx.remove(&name, &old)?;
     }
     Ok(Reply::Integer(1))
 }

@@ -49,8 +49,8 @@ pub struct Overlay {
     pub renamed_bytes_max: Option<usize>,
     /// The locks of transactions. `clear` keeps them.
     pub locks: Locks,
-    /// Set in a site while its time may be far ahead. `clear` keeps it.
-    pub unconfirmed_time: Option<crate::sites::UnconfirmedTime>,
+    /// Set in a site. `clear` keeps it.
+    pub site_time: crate::sites::SiteTime,
     /// Open savepoints, innermost last.
     savepoints: Vec<Savepoint>,
 }
@@ -164,7 +164,7 @@ impl Overlay {
     /// Drops all effects and cached metadata.
     pub fn clear(&mut self) {
         let empty = Overlay::with_hash_seed(self.effects.seed()).sharing(Arc::clone(&self.accesses));
-        *self = Overlay { locks: std::mem::take(&mut self.locks), unconfirmed_time: self.unconfirmed_time, ..empty };
+        *self = Overlay { locks: std::mem::take(&mut self.locks), site_time: self.site_time, ..empty };
     }
 
     /// Whether no effect is outstanding.

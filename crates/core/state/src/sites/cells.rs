@@ -4,6 +4,7 @@
 
 use super::branches::apply_joins;
 use super::progress::Progress;
+use super::provisional::ProvisionalTtl;
 use super::records::{self, COLLECTIONS, Place, Stored, Summary, index_key, lapsed_key};
 use crate::ctx::Ctx;
 use crate::records::{Kind, Name, Record, Type, damaged, successor};
@@ -180,6 +181,15 @@ impl KeyCells {
         self.summary.lapsed_ms = 0;
     }
 
+    /// The note on the present deadline, if that is [provisional](super::provisional).
+    pub fn provisional_ttl(&self) -> Option<ProvisionalTtl> {
+        self.summary.provisional.filter(|ttl| self.head.deadline() == Some(ttl.at_ms))
+    }
+
+    pub fn set_provisional_ttl(&mut self, ttl: ProvisionalTtl) {
+        self.summary.provisional = Some(ttl);
+    }
+
     /// Deletes the key, if it is present.
     pub fn delete(&mut self, dot: Dot) {
         self.end_lapse();
@@ -244,7 +254,7 @@ impl KeyCells {
 
     /// Gives an absorbed head a new number, and its record in the index of lapsed keys.
     pub fn relist(mut self, ctx: &mut Ctx<'_>) -> Outcome<()> {
-        self.stored.1.lapsed_ms = 0;
+        (self.stored.1.lapsed_ms, self.summary.provisional) = (0, None);
         self.write(ctx, None, true)
     }
 
@@ -323,6 +333,7 @@ impl KeyCells {
         if self.lapsed_at().is_none() {
             self.head.winner_mut().into_iter().for_each(|winner| winner.truncate(KEPT_BYTES));
         }
+        self.summary.provisional = self.provisional_ttl();
         let (staging, (old, old_summary), key) = (ctx.staging()?, &self.stored, self.place.0.clone());
         let is_news = is_unlisted || self.head != old.cell || (old.number == 0 && self.has_members());
         if !is_news && (self.summary == *old_summary || old.number == 0) {

@@ -3,7 +3,7 @@
 use super::cells::{KEPT_BYTES, KeyCells};
 use super::progress::Flush;
 use super::records::{COLLECTIONS, Place, TAGS};
-use super::{settings, visible};
+use super::{provisional, settings, visible};
 use crate::ctx::Ctx;
 use crate::dispatch::{self, Row};
 use crate::records::privacy::Tag;
@@ -145,7 +145,7 @@ impl Journal {
 
 /// Evaluates a command that may write.
 pub(crate) fn run_command(ctx: &mut Ctx<'_>, row: &Row, cmd: &Command) -> Outcome {
-    let unconfirmed = ctx.staging()?.overlay.unconfirmed_time;
+    let unconfirmed = ctx.staging()?.overlay.site_time.unconfirmed;
     let (progress, setting) = (&ctx.staging()?.site().progress, settings::changed_by(cmd.spec));
     // A script's commands come here one by one.
     if row.led && setting.is_none() {
@@ -157,6 +157,7 @@ pub(crate) fn run_command(ctx: &mut Ctx<'_>, row: &Row, cmd: &Command) -> Outcom
     cmd.check_merges(progress.membership.allows_conditions).map_err(Stop::Reply)?;
     let names_its_cells = matches!(cmd.spec.group, Group::String | Group::Hash) || cmd.spec.has(Trait::NamesItsCells);
     let doubts_expiry = progress.branches.doubts_deadlines || unconfirmed.is_some();
+    provisional::begin_command(ctx, cmd)?;
     unconfirmed.map_or(Ok(()), |time| time.check_sources(ctx, cmd))?;
     let is_guarded = !names_its_cells || cmd.size_bytes() > SMALL_COMMAND_BYTES || doubts_expiry;
     let setting = setting.map(|which| settings::read(ctx, which).map(|before| (which, before))).transpose()?;
@@ -192,6 +193,7 @@ fn record_edit(ctx: &mut Ctx<'_>, edit: Edit, is_guarded: bool) -> Outcome<()> {
     let (now, site) = (ctx.env.now_ms, ctx.staging()?.site());
     if let Some(expired) = edit.expired.filter(|_| record.is_none() && site.progress.keeps_expired_keys()) {
         cells.lapse(ctx, &edit.name, expired)?;
+        provisional::note_expiry(ctx, &mut cells)?;
         return cells.save(ctx, None);
     }
     // During the backfill, a cell may lack the value that an increment builds on.
@@ -207,6 +209,7 @@ fn record_edit(ctx: &mut Ctx<'_>, edit: Edit, is_guarded: bool) -> Outcome<()> {
     }
     let Some(record) = record else { return cells.save(ctx, None) };
     let (is_new, deadline) = (cells.visible().is_none(), record.head.expire_ms);
+    provisional::mark(ctx, &mut cells, record.head)?;
     let collection = COLLECTIONS.iter().position(|kind| *kind == record.head.kind);
     cells.clear_members(dot, collection.filter(|_| !edit.is_rewritten));
     match (collection, increment) {

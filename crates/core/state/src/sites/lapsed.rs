@@ -8,7 +8,7 @@
 use super::cells::{KeyCells, Member, VISITED_AT_ONCE};
 use super::records::{self, Place, lapsed_end, lapsed_start, parse_lapsed};
 use super::sweep::STEP_BYTES;
-use super::visible;
+use super::{provisional, visible};
 use crate::ctx::Ctx;
 use crate::reply::Outcome;
 use bytes::Bytes;
@@ -30,6 +30,9 @@ pub(super) fn sweep(ctx: &mut Ctx<'_>, max: usize) -> Outcome<bool> {
         Ok(())
     })?;
     let has_revived = visit(ctx, (&lapsed_start(now_ms), &lapsed_end()), max, |ctx, cells| {
+        if provisional::retime(ctx, cells)? {
+            return Ok(());
+        }
         let members = revive(ctx, cells)?;
         visible::show(ctx, cells, members)
     })?;

@@ -28,6 +28,7 @@ mod libraries;
 mod merge;
 mod page;
 mod progress;
+mod provisional;
 mod records;
 mod relays;
 mod settings;
@@ -45,8 +46,7 @@ pub use records::KINDS;
 pub use relays::Ack;
 pub use status::{PeerStatus, Status};
 pub use tombstones::count_tombstones;
-pub use unconfirmed::UnconfirmedTime;
-pub(crate) use unconfirmed::check_time;
+pub use unconfirmed::{SiteTime, UnconfirmedTime};
 pub use uses::KeyUse;
 
 pub(crate) use absorption::{absorb, expect_cells, has_only_own_cells, is_cell, visit_payload};
@@ -57,7 +57,9 @@ pub(crate) use journal::{
     run_command,
 };
 pub(crate) use progress::{Saved, Site};
+pub(crate) use provisional::note_ttl;
 pub(crate) use tombstones::check_tombstones;
+pub(crate) use unconfirmed::{check_date, check_time};
 
 use crate::ctx::Ctx;
 use crate::env::Env;
@@ -118,6 +120,19 @@ impl ProposalBuilder {
     /// As `adopt_sites`.
     pub fn note_rollback(&mut self, on: &mut LeaderContext<'_>, env: Env, pull: &Pull) -> Result<(), EngineError> {
         self.in_site(on, env, |ctx| page::note_rollback(ctx, pull))
+    }
+
+    /// Logs a step of the shard's time, so that provisional TTLs follow it. A rewind must be in the same entry.
+    ///
+    /// # Errors
+    /// As `adopt_sites`.
+    pub fn note_clock_step(
+        &mut self,
+        on: &mut LeaderContext<'_>,
+        env: Env,
+        (from_ms, to_ms): (u64, u64),
+    ) -> Result<(), EngineError> {
+        self.in_site(on, env, |ctx| provisional::note_step(ctx, from_ms, to_ms))
     }
 
     /// Does a site's background work on about `max` cells. Returns whether more is left.

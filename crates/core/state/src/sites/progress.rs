@@ -4,6 +4,7 @@ use super::backfill;
 use super::branches::Branches;
 use super::evictions::EvictionShare;
 use super::horizon::Horizon;
+use super::provisional::{Retiming, Term};
 use super::records::{NUMBERING_KEY, PROGRESS_KEY, epoch_key, lapsed_start};
 use super::relays::Relays;
 use crate::ctx::Ctx;
@@ -269,6 +270,8 @@ pub(super) struct Progress {
     pub horizon_elsewhere: Horizon,
     #[prost(message, optional, tag = "10")]
     pub relisting: Option<Relisting>,
+    #[prost(message, optional, tag = "11")]
+    pub retiming: Option<Retiming>,
 }
 
 pub(super) fn decode<M: Message + Default>(value: Option<Bytes>) -> Result<Option<M>, EngineError> {
@@ -290,7 +293,7 @@ impl Progress {
 
     /// Whether no background work on all cells is under way.
     pub fn is_at_rest(&self) -> bool {
-        self.flushes.is_empty() && self.backfill.is_none() && self.relisting.is_none()
+        self.flushes.is_empty() && self.backfill.is_none() && self.relisting.is_none() && self.retiming.is_none()
     }
 
     /// Whether the feed has every cell of these slots.
@@ -382,6 +385,7 @@ pub(crate) struct Site {
     pub(super) has_current_list: bool,
     pub(super) relays: Relays,
     pub(super) evictions: EvictionShare,
+    pub(super) term: Term,
 }
 
 /// What a savepoint restores.
@@ -407,6 +411,7 @@ impl Site {
             has_current_list: false,
             relays: Relays::default(),
             evictions: EvictionShare::default(),
+            term: Term::after(logged.last),
         })
     }
 

@@ -15,6 +15,7 @@
 //!
 //! Cells are kept by database and not by keyspace, so that they outlast a flush.
 
+use super::provisional::ProvisionalTtl;
 use crate::ctx::Ctx;
 use crate::records::{Kind, Type, damaged, key_hash};
 use crate::reply::Outcome;
@@ -176,6 +177,7 @@ pub(super) struct Summary {
     pub lapsed_ms: u64,
     /// If the head has a long value: a number of the feed at which it had all its values. 0 if none is known.
     pub values_number: u64,
+    pub provisional: Option<ProvisionalTtl>,
 }
 
 impl Stored {
@@ -187,9 +189,12 @@ impl Stored {
             let numbers = [summary.flushed, summary.members].into_iter().chain(summary.live).chain(summary.cleared);
             numbers.for_each(|number| out.put_varint(number));
         }
-        if (summary.lapsed_ms, summary.values_number) != (0, 0) {
+        if (summary.lapsed_ms, summary.values_number) != (0, 0) || summary.provisional.is_some() {
             out.put_varint(summary.lapsed_ms);
             out.put_varint(summary.values_number);
+        }
+        if let Some(ProvisionalTtl { at_ms, seen_ms, number }) = summary.provisional {
+            [at_ms, seen_ms, number].into_iter().for_each(|field| out.put_varint(field));
         }
         out.into()
     }
@@ -200,7 +205,10 @@ impl Stored {
             let mut next = || if r.remaining() == 0 { Ok(0) } else { r.varint() };
             let (flushed, members) = (next()?, next()?);
             let (live, cleared) = ([next()?, next()?, next()?], [next()?, next()?, next()?]);
-            Ok((stored, Summary { flushed, members, live, cleared, lapsed_ms: next()?, values_number: next()? }))
+            let (lapsed_ms, values_number) = (next()?, next()?);
+            let ttl = ProvisionalTtl { at_ms: next()?, seen_ms: next()?, number: next()? };
+            let provisional = Some(ttl).filter(|ttl| ttl.at_ms > 0);
+            Ok((stored, Summary { flushed, members, live, cleared, lapsed_ms, values_number, provisional }))
         };
         value
             .map_or(Ok(Default::default()), |value| read(&mut Reader::new(value)))

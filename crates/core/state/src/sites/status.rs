@@ -156,7 +156,8 @@ impl Overlay {
     pub fn expiry_horizon(&self, now_ms: u64) -> u64 {
         let Some(site) = &self.numbers.site else { return now_ms };
         // Until the other sites have read its feed, a deadline may be a stale one that has met a new key of the same name.
-        if site.progress.branches.tentative_after().is_some() {
+        // During a retiming it may still move.
+        if site.progress.branches.tentative_after().is_some() || site.progress.retiming.is_some() {
             return 0;
         }
         now_ms.min(site.progress.reported(|report| report.time_ms))

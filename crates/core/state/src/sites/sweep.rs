@@ -4,7 +4,7 @@ use super::cells::{KeyCells, delete_cell};
 use super::horizon::Horizon;
 use super::progress::Progress;
 use super::records::{self, Place, Stored, TAGS, index_start, number_of_index};
-use super::{absorption, backfill, branches, lapsed, visible};
+use super::{absorption, backfill, branches, lapsed, provisional, visible};
 use crate::ctx::Ctx;
 use crate::merge::Received;
 use crate::records::{Kind, slots_range};
@@ -28,6 +28,7 @@ pub(super) fn step(ctx: &mut Ctx<'_>, max: usize) -> Outcome<bool> {
         | absorption::relist(ctx, max)?
         | continue_flush(ctx, max)?
         | continue_chore(ctx, max)?
+        | provisional::sweep(ctx, max)?
         | lapsed::sweep(ctx, max)?
         | collect(ctx, max)?)
 }

@@ -12,6 +12,17 @@ use command::{Command, Group, KeyFlag, KeyUse};
 
 const UNCONFIRMED_EXPIRY: &str = "TRYAGAIN this key has expired only by a clock that no other site has confirmed; this command wrote nothing, retry later";
 
+const UNCONFIRMED_DATE: &str = "TRYAGAIN this deadline has passed only by a clock that no other site has confirmed; this command wrote nothing, give a TTL or retry later";
+
+/// What a site's leader knows about its time.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct SiteTime {
+    /// The time may be wrong, either way.
+    pub is_provisional: bool,
+    /// Set while it may be far ahead.
+    pub unconfirmed: Option<UnconfirmedTime>,
+}
+
 /// How far a shard's time may be ahead of the true time.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct UnconfirmedTime {
@@ -23,11 +34,23 @@ pub struct UnconfirmedTime {
 
 /// Fails if a command of a script that may write names a key that may still be alive.
 pub(crate) fn check_time(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome<()> {
-    let time = if ctx.journal.is_recording() { ctx.staging()?.overlay.unconfirmed_time } else { None };
-    time.map_or(Ok(()), |time| time.check_sources(ctx, cmd))
+    UnconfirmedTime::of(ctx)?.map_or(Ok(()), |time| time.check_sources(ctx, cmd))
+}
+
+/// Fails if a deadline that a client has named would delete its key, although it may still lie ahead.
+pub(crate) fn check_date(ctx: &mut Ctx<'_>, at_ms: u64) -> Outcome<()> {
+    let now_ms = ctx.env.now_ms;
+    match UnconfirmedTime::of(ctx)? {
+        Some(time) if (now_ms.saturating_sub(time.lead_ms)..=now_ms).contains(&at_ms) => fail(UNCONFIRMED_DATE),
+        _ => Ok(()),
+    }
 }
 
 impl UnconfirmedTime {
+    fn of(ctx: &mut Ctx<'_>) -> Outcome<Option<UnconfirmedTime>> {
+        Ok(if ctx.journal.is_recording() { ctx.staging()?.overlay.site_time.unconfirmed } else { None })
+    }
+
     /// Fails if a command would read or change a key that may still be alive.
     pub(super) fn check_sources(self, ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome<()> {
         let is_read = |key: &KeyUse| key.flags.iter().any(|flag| matches!(flag, KeyFlag::Ro | KeyFlag::Rw));

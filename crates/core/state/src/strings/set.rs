@@ -7,6 +7,7 @@ use crate::keys::change_expiry;
 use crate::notifications::Event;
 use crate::parse::{int_arg, is, ranged};
 use crate::reply::{Outcome, SYNTAX, fail, invalid_expire};
+use crate::sites;
 use bytes::Bytes;
 use command::{Command, Reply};
 
@@ -83,7 +84,7 @@ impl<'a> Options<'a> {
 }
 
 /// An expiry argument as absolute milliseconds; it must be positive and fit.
-fn expire_ms(ctx: &Ctx<'_>, command: &str, unit: Unit, word: &[u8]) -> Outcome<u64> {
+fn expire_ms(ctx: &mut Ctx<'_>, command: &str, unit: Unit, word: &[u8]) -> Outcome<u64> {
     let value = int_arg(word)?;
     let millis = match unit {
         Unit::Seconds | Unit::SecondsAt => value.checked_mul(1000),
@@ -93,10 +94,14 @@ fn expire_ms(ctx: &Ctx<'_>, command: &str, unit: Unit, word: &[u8]) -> Outcome<u
         Unit::Seconds | Unit::Millis => millis.and_then(|m| m.checked_add_unsigned(ctx.env.now_ms)),
         Unit::SecondsAt | Unit::MillisAt => millis,
     };
-    match at.and_then(|at| u64::try_from(at).ok()) {
-        Some(at) if value > 0 => Ok(at),
-        _ => invalid_expire(command),
+    let Some(at) = at.and_then(|at| u64::try_from(at).ok()).filter(|_| value > 0) else {
+        return invalid_expire(command);
+    };
+    match unit {
+        Unit::Seconds | Unit::Millis => sites::note_ttl(ctx, at)?,
+        Unit::SecondsAt | Unit::MillisAt => sites::check_date(ctx, at)?,
     }
+    Ok(at)
 }
 
 /// Writes a value; an expiry that has passed leaves the key absent instead.

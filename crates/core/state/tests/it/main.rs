@@ -24,6 +24,7 @@ mod replies;
 mod restore;
 mod sampling;
 mod scripts;
+mod site_clocks;
 mod site_digests;
 mod site_merges;
 mod site_partitions;

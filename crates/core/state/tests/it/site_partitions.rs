@@ -7,22 +7,22 @@ use privacy::{Action, Request, Retention, Target};
 use prost::Message;
 use state::Layout;
 use state::records::Kind;
-use state::sites::{Answer, Membership, Status, UnconfirmedTime, answer};
+use state::sites::{Answer, Membership, Status, answer};
 use state::subjects::{Published, verify_index};
 
-const EU: usize = 0;
-const US: usize = 1;
+pub const EU: usize = 0;
+pub const US: usize = 1;
 const AP: usize = 2;
-const ALL: [usize; 3] = [EU, US, AP];
+pub const ALL: [usize; 3] = [EU, US, AP];
 
-struct Sites([Shard; 3]);
+pub struct Sites(pub [Shard; 3]);
 
 fn id(site: usize) -> u32 {
     site as u32 + 1
 }
 
 impl Sites {
-    fn new() -> Sites {
+    pub fn new() -> Sites {
         let mut sites = Sites(ALL.map(|site| {
             let mut shard = Shard::new(Layout::Colocated, Pace { group: 2, lag: 1 }, site as u64);
             let peers = ALL.into_iter().filter(|other| *other != site).map(id).collect();
@@ -37,7 +37,7 @@ impl Sites {
         sites
     }
 
-    fn run(&mut self, site: usize, line: &str) -> Reply {
+    pub fn run(&mut self, site: usize, line: &str) -> Reply {
         run(&mut self.0[site], line)
     }
 
@@ -46,7 +46,7 @@ impl Sites {
     }
 
     /// Merges one page. Returns its size if it had news.
-    fn pull(&mut self, to: usize, from: usize) -> Option<usize> {
+    pub fn pull(&mut self, to: usize, from: usize) -> Option<usize> {
         self.0[from].settle();
         let pull = self.0[to].lead(|b, on, env| b.pulls(on, env, id(from), SlotRange::ALL)).unwrap().pop()?;
         let source = &self.0[from];
@@ -60,7 +60,7 @@ impl Sites {
     }
 
     /// Lets these sites work until they are silent. Returns the bytes of their pages.
-    fn exchange(&mut self, linked: &[usize]) -> usize {
+    pub fn exchange(&mut self, linked: &[usize]) -> usize {
         let (mut bytes, mut silent_rounds) = (0, 0);
         for _ in 0..1_000 {
             silent_rounds += 1;
@@ -79,13 +79,13 @@ impl Sites {
         panic!("the feeds do not fall silent")
     }
 
-    fn converge(&mut self) {
+    pub fn converge(&mut self) {
         self.exchange(&ALL);
         let [eu, us, ap] = self.0.each_mut().map(contents);
         assert_eq!((&eu, &eu), (&us, &ap));
     }
 
-    fn wait(&mut self, ms: u64) {
+    pub fn wait(&mut self, ms: u64) {
         self.0.iter_mut().for_each(|shard| shard.env.now_ms += ms);
     }
 
@@ -97,7 +97,7 @@ impl Sites {
         self.wait(1);
     }
 
-    fn set_retention(&mut self, site: usize, version: u64, max_age_ms: Option<u64>) {
+    pub fn set_retention(&mut self, site: usize, version: u64, max_age_ms: Option<u64>) {
         let mut published = Published { version, ..Published::default() };
         published.rules.retention.extend(max_age_ms.map(|max_age_ms| Retention { pattern: "*".into(), max_age_ms }));
         let shard = &mut self.0[site];
@@ -154,51 +154,6 @@ fn sites_that_exceed_their_limit_together_evict_the_excess_once() {
     sites.run(US, "CONFIG SET maxmemory 100000");
     evict_everywhere(&mut sites);
     assert!((90..100).contains(&count(&mut sites, AP)));
-}
-
-#[test]
-fn a_site_with_an_unconfirmed_clock_replaces_no_live_key() {
-    const HOUR_MS: u64 = 3_600_000;
-    let keys = [
-        ("HSET k a 1 b 2", "HSET k c 3"),
-        ("SET k 5", "INCR k"),
-        ("SADD k a", "SADD k b"),
-        ("SET k v", "SET k w KEEPTTL"),
-        ("SADD k a", "SUNIONSTORE k k other"),
-        ("SADD k a", "SUNIONSTORE other k"),
-        ("SET k v", "COPY lasting k"),
-        ("HSET k a 1 b 2", "HDEL k a"),
-        ("SET k v", "EVAL \"return redis.call('SET', 'lasting', redis.call('GET', 'k') or 'absent')\" 0"),
-    ];
-    for ((creation, write), is_swept) in keys.into_iter().flat_map(|key| [(key, false), (key, true)]) {
-        let mut sites = Sites::new();
-        for line in [creation, "EXPIRE k 1800", "SET replaced v EX 1800", "SET deleted 1 EX 1800", "SET brief 1 EX 10"]
-        {
-            sites.run(EU, line);
-        }
-        sites.converge();
-        sites.wait(20_000);
-        sites.0[US].env.now_ms += 2 * HOUR_MS;
-        let time = UnconfirmedTime { lead_ms: 2 * HOUR_MS, since_ms: sites.0[US].env.now_ms };
-        sites.0[US].lead(|_, on, _| on.overlay.unconfirmed_time = Some(time));
-        sites.run(US, "SET lasting v");
-        sites.run(US, "SET window 7 EX 1");
-        sites.wait(3_000);
-        sites.exchange(if is_swept { &[US] } else { &[] });
-
-        let refusal = sites.run(US, write);
-        assert!(matches!(&refusal, Reply::Error(text) if text.starts_with("TRYAGAIN")), "{write}: {refusal:?}");
-        assert_eq!(sites.run(US, "SET replaced new"), Reply::OK);
-        sites.run(US, "DEL deleted");
-        for key in ["deleted", "brief", "window", "new"] {
-            assert_eq!(sites.run(US, &format!("INCR {key}")), Reply::Integer(1), "{key}");
-        }
-
-        let before = [sites.run(EU, "DUMP k"), sites.run(EU, "PEXPIRETIME k")];
-        sites.0[US].env.now_ms -= 2 * HOUR_MS;
-        sites.converge();
-        assert_eq!([sites.run(US, "DUMP k"), sites.run(US, "PEXPIRETIME k")], before, "{write}");
-    }
 }
 
 #[test]

@@ -50,7 +50,7 @@ impl<R: Clone> Leader<R> {
 
     /// `evaluate` for a task whose session is not parked.
     fn evaluate_unparked(&mut self, task: Task<R>, queue: &mut Queue<R>, cx: &mut Context<'_, R>) -> Step {
-        if let Err(error) = self.feed.catch_up(&mut self.proposer, cx) {
+        if let Err(error) = self.feed.catch_up(&mut self.proposer, cx).and_then(|()| self.review_time(cx)) {
             queue.push_front(task);
             return Err(error);
         }

@@ -18,6 +18,7 @@ use super::resharding::{self, Resharding, SplitConfig};
 use super::restore::Restore;
 use super::rewind::Rewind;
 use super::role::Follower;
+use super::site_clock::SiteClock;
 use super::sweeper::Sweeper;
 use super::transactions::{Progress, QUIET, Transactions};
 use super::wait_reason::{WaitReason, WaitReasons};
@@ -80,6 +81,7 @@ pub struct Leader<R> {
     pub cuts: HeldCuts,
     restore: Restore,
     rewind: Rewind,
+    site_clock: SiteClock,
     long_read: LongRead<R>,
 }
 
@@ -100,6 +102,7 @@ impl<R: Clone> Leader<R> {
             cuts: HeldCuts::default(),
             restore: Restore::default(),
             rewind: Rewind::default(),
+            site_clock: SiteClock::default(),
             long_read: LongRead::default(),
         }
     }
@@ -176,19 +179,16 @@ impl<R: Clone> Leader<R> {
             self.feed.applied(sequence, cx);
             self.resharding.applied(sequence, cx);
         }
-        let is_first = !std::mem::replace(&mut self.has_begun, true);
-        if is_first {
-            self.review_time(cx);
-        }
-        is_first
+        !std::mem::replace(&mut self.has_begun, true)
     }
 
-    /// Tells a site's evaluator how far its time is confirmed.
-    fn review_time(&mut self, cx: &Context<'_, R>) {
-        if feed::is_site(cx.handle()) {
-            let unconfirmed = cx.handle().time.unconfirmed(cx.now, cx.wall, cx.state.applied.stamp_ms);
-            self.proposer.overlay.unconfirmed_time = unconfirmed;
+    /// Runs before a site evaluates or sweeps anything by the round's time.
+    #[inline]
+    fn review_time(&mut self, cx: &mut Context<'_, R>) -> Step {
+        if feed::is_site(cx.handle()) && self.evaluates(cx.state) && self.site_clock.review(&mut self.proposer, cx)? {
+            self.sweeper.repeat();
         }
+        Ok(())
     }
 
     /// Proposals of `epoch` were refused. `again` has those of their tasks that get another attempt.
@@ -240,6 +240,7 @@ impl<R: Clone> Leader<R> {
             self.transactions.load(&mut self.proposer, cx)?;
         }
         self.long_read.release(&self.proposer, cx)?;
+        self.review_time(cx)?;
         if self.wants_rewind(cx) {
             self.step_rewind(cx)?;
         }
@@ -280,7 +281,6 @@ impl<R: Clone> Leader<R> {
         if !self.has_begun {
             return Ok(has_work);
         }
-        self.review_time(cx);
         has_work |= self.resharding.has_work(cx) || feed::is_site(cx.handle());
         has_work |= self.transactions.is_active() || self.transactions.must_load(cx.handle());
         if self.transactions.is_active() {
@@ -362,6 +362,7 @@ impl<R: Clone> Leader<R> {
     }
 
     pub fn sweep(&mut self, cx: &mut Context<'_, R>) -> Step {
+        self.review_time(cx)?;
         if self.evaluates(cx.state) { self.sweeper.step(&mut self.proposer, cx) } else { Ok(()) }
     }
 

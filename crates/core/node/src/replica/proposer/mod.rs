@@ -276,6 +276,16 @@ impl<R: Clone> Proposer<R> {
 
     /// Proposes the entry under construction, unless it is empty.
     pub fn seal(&mut self, cx: &mut Context<'_, R>) {
+        self.seal_stamped(None, cx);
+    }
+
+    /// Proposes the entry under construction, even an empty one, and takes the shard's time back with it.
+    pub fn seal_rewind(&mut self, to: WallMs, cx: &mut Context<'_, R>) {
+        self.force_entry(cx);
+        self.seal_stamped(Some(Stamp::Rewind(to)), cx);
+    }
+
+    fn seal_stamped(&mut self, stamp: Option<Stamp>, cx: &mut Context<'_, R>) {
         let Some((mut builder, waiters)) = self.entry.take() else { return };
         self.is_overdue = false;
         if builder.is_empty() {
@@ -285,7 +295,7 @@ impl<R: Clone> Proposer<R> {
         let notifications = Notifications::of(&mut builder);
         let replies = self.stored.as_mut().map(StoredReplies::take_changes).unwrap_or_default();
         let batch = builder.finish_with(&mut self.evaluator(&cx.state.store.read(), cx.rng), replies);
-        self.propose(batch, waiters, Stamp::Advance(WallMs(cx.time_ms())), cx);
+        self.propose(batch, waiters, stamp.unwrap_or_else(|| Stamp::Advance(WallMs(cx.time_ms()))), cx);
         self.proposals.pending.announce(notifications);
     }
 
