@@ -18,7 +18,6 @@ use cluster::recovery::LogEnd;
 use cluster::{ClusterMap, Feature, Freshness, Layout, NamespaceId, Resource, SlotRange};
 use parking_lot::Mutex;
 use state::Env;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{
     AtomicBool, AtomicU32, AtomicU64,
@@ -57,7 +56,7 @@ pub struct ShardHandle {
     is_tracked: Arc<AtomicBool>,
     /// Shared in the same way.
     leader_history: Arc<LeaderHistory>,
-    /// What replication streams need of the local replica's log.
+    /// What backups and replication streams need of the local replica's log.
     pub log_holds: LogHolds,
     /// The time by which its keys expire.
     pub time: ShardTime,
@@ -98,8 +97,6 @@ pub struct ShardHandle {
     uses: Uses,
     safe_time: SafeTime,
     pub(crate) known_long: Arc<KnownLong>,
-    /// By backup job, the entry up to which its store has the log.
-    archived: Mutex<BTreeMap<u32, u64>>,
     /// Until when the group must not hibernate while it is led here.
     awake_until: AtomicU64,
     /// Until when requests that were forwarded to its leader wait beyond their deadline.
@@ -169,7 +166,6 @@ impl ShardHandle {
             uses: Uses::default(),
             safe_time: SafeTime::default(),
             known_long: Arc::default(),
-            archived: Mutex::default(),
             log_holds: LogHolds::default(),
             awake_until: AtomicU64::new(0),
             script_until: AtomicU64::new(0),
@@ -282,17 +278,12 @@ impl ShardHandle {
 
     /// Records that a backup job's store has the log up to an entry.
     pub fn set_archived(&self, job: u32, index: u64) {
-        let Some(map) = self.map() else { return };
-        let mut archived = self.archived.lock();
-        archived.retain(|known, _| map.backups.running().any(|(job, _)| job == *known));
-        archived.insert(job, index);
+        self.map().into_iter().for_each(|map| self.log_holds.set_archived(&map, job, index));
     }
 
-    /// The entry after which running backup jobs need the log; `None` if none does. A job that has not reported needs all of it.
+    /// The entry after which running backup jobs need the log; `None` if none does.
     pub(crate) fn needed_by_backups(&self) -> Option<u64> {
-        let (map, archived) = (self.map()?, self.archived.lock());
-        let jobs = map.backups.running().filter(|(_, spec)| spec.copies(&map, self.namespace));
-        jobs.map(|(job, _)| archived.get(&job).copied().unwrap_or(0)).min()
+        self.log_holds.needed_by_backups(&*self.map()?, self.namespace)
     }
 
     /// Samples of the requests that it serves here.

@@ -85,7 +85,7 @@ impl<D: Disk + Clone> Slot<D> {
     }
 
     fn needed_by_streams(&self, now: Mono) -> Option<u64> {
-        self.handle.log_holds.needed(now).map(|index| index.max(self.purge_mark))
+        self.handle.log_holds.needed_by_streams(now).map(|index| index.max(self.purge_mark))
     }
 
     fn needed_by_archive(&mut self, flushed: u64, limits: &Retention, now: Mono) -> Option<u64> {
