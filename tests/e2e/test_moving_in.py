@@ -119,6 +119,13 @@ def test_no_lock_changes_hands(system, source, target, kind, tmp_path):
             assert int(waiting.result()["header"]["revision"]) >= released
 
 
+def test_an_import_into_the_redis_port_names_the_right_one(system, source):
+    words = import_words(system, locate(source, "live", None), system.nodes[0].redis)
+    done = subprocess.run(words, capture_output=True, text=True, check=False)
+    assert done.returncode != 0
+    assert "name the port of listen.etcd" in done.stderr
+
+
 def test_a_target_with_data_goes_on_above_both(system, source, target):
     before = max(put(target, "own", str(number)) for number in range(200))
     assert before > revision(source)

@@ -2,13 +2,15 @@
 
 use crate::address::Address;
 use crate::client::Retries;
-use crate::socket::tls_error;
+use crate::socket::{self, tls_error};
 use crate::{Control, Error};
+use bytes::BytesMut;
+use client::Timeout;
 use etcd::etcdserverpb::{AuthenticateRequest, AuthenticateResponse, RangeRequest, RangeResponse, WatchResponse};
 use etcd::mvccpb::Event;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use std::io::{BufRead as _, BufReader, Read as _};
+use std::io::{self, BufRead as _, BufReader, Read as _};
 use std::sync::Arc;
 use std::time::Duration;
 use ureq::http::Response;
@@ -197,6 +199,8 @@ impl<'a> Client<'a> {
         }
         match post.header("content-type", "application/json").send(&body[..]) {
             Err(ureq::Error::Protocol(_)) => Err(other_port()),
+            // A Redis port closes the connection at an HTTP request.
+            Err(ureq::Error::Io(error)) if is_closed(&error) && speaks_redis(address) => Err(other_port()),
             Err(ureq::Error::Io(error)) if tls_error(&error).is_some() => {
                 Err(Refusal(format!("TLS: {}", tls::describe_io(&error))))
             }
@@ -229,10 +233,22 @@ impl<'a> Client<'a> {
 }
 
 /// The next response of a watch; `None` if the stream has ended or failed.
-fn next_answer(lines: &mut BufReader<impl std::io::Read>) -> Option<WatchResponse> {
+fn next_answer(lines: &mut BufReader<impl io::Read>) -> Option<WatchResponse> {
     let mut line = Vec::new();
     lines.by_ref().take(ANSWER_BYTES_MAX).read_until(b'\n', &mut line).ok()?;
     serde_json::from_slice::<Streamed>(&line).ok()?.result
+}
+
+fn is_closed(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset)
+}
+
+fn speaks_redis(address: &Address) -> bool {
+    let (mut reply, timeout) = (BytesMut::with_capacity(256), Timeout::Idle(ANSWER_TIMEOUT));
+    let Ok(mut socket) = socket::open(address) else { return false };
+    // The empty line ends it for an HTTP server too.
+    let received = socket.send(b"PING\r\n\r\n", timeout).and_then(|()| socket.receive(&mut reply, timeout));
+    received.is_ok() && matches!(reply.first(), Some(b'+' | b'-'))
 }
 
 fn other_port() -> Refusal {
