@@ -7,7 +7,7 @@ import time
 
 from e2e.harness import cluster, proc
 
-from . import audit, backups, cold, coordination, discovery, encryption, generators, grown, hot, large, patterns, privacy, reads, replica, sessions, sites, structures, telemetry, tenant_cost, tenants, tls
+from . import audit, backups, cold, coordination, discovery, encryption, generators, grown, hot, large, patterns, privacy, reads, replica, scaling, sessions, sites, structures, telemetry, tenant_cost, tenants, tls
 from .generators import redis_benchmark
 from .results import Result, rates, rate
 from .systems import Etcd, Polder, Redis, serving
@@ -220,4 +220,5 @@ ROWS = {
     "tenant-cost": tenant_cost.rows,
     "privacy": privacy.rows,
     "replica": replica.rows,
+    "scaling": scaling.rows,
 }

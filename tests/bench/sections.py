@@ -17,6 +17,7 @@ SECTIONS = [
     page.Section(
         "discovery", ("registry-writes", "registry-reads", "registry-blocking", "registry-checks", "sessions"), HEADINGS
     ),
+    page.Section("moving", ("scaling", "replica"), HEADINGS),
     page.Section("backups", ("backups", "standby"), HEADINGS),
     page.Section("grown", ("grown", "grown-nodes", "resize"), HEADINGS),
     page.Section("sites", ("sites", "sites-catch-up", "sites-absent"), HEADINGS),
@@ -28,12 +29,12 @@ SECTIONS = [
 SUPERSEDED = {"coordination": ("put, 64 clients",), "backups": ("SET ", "GET ", "the restorable time")}
 # These rows ignore the number of runs.
 MEASURED_ONCE = ("memory", "idle", "reopen", "delete", "backups", "standby", "registry-checks")
-MEASURED_ONCE += ("patterns", "cold", "reclaim", "resize")
+MEASURED_ONCE += ("patterns", "cold", "reclaim", "resize", "scaling")
 # The programs that each row compares with.
 PEERS = {
     "redis-server": ("memory", "reopen", "structures", "depth", "delete"),
-    "etcd": ("reopen", "coordination"),
-    "Consul": ("registry-writes", "registry-reads", "registry-blocking", "registry-checks"),
+    "etcd": ("reopen", "coordination", "scaling"),
+    "Consul": ("registry-writes", "registry-reads", "registry-blocking", "registry-checks", "scaling"),
 }
 
 

@@ -46,7 +46,8 @@ enum Profile {
 const NEEDS: &[Need] = &[Need::PythonClients, Need::Redis, Need::Valkey91, Need::Etcd, Need::Curl, Need::Load];
 /// What only some rows need, with the beginnings of their names.
 const ROW_NEEDS: &[(Need, &[&str])] = &[
-    (Need::Consul, &["all", "registry-"]),
+    (Need::Consul, &["all", "registry-", "scaling"]),
+    (Need::EtcdClients, &["all", "scaling"]),
     (Need::BullMq, &["all", "grown"]),
     (Need::Valgrind, &["all", "telemetry", "tenant-cost", "privacy"]),
 ];
