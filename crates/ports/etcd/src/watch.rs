@@ -18,7 +18,7 @@ use futures_util::future::Either;
 use futures_util::stream;
 use host::backlog::{Queue, SWEEP_INTERVAL};
 use host::{clock, tasks};
-use node::watch::{Answer, Hub, Next, Omitted, StreamId};
+use node::watch::{Answer, Hub, Next, NextRead, Omitted, StreamId};
 use parking_lot::Mutex;
 
 use serde::{Serialize, Serializer};
@@ -96,10 +96,17 @@ pub async fn serve(api: Arc<Api>) {
 /// Reads the history for the watchers that are behind. It queues their events itself, because a stalled client's stream is not polled.
 async fn read_history(api: Arc<Api>) {
     loop {
-        let next = api.watching.hub.get().and_then(|hub| Some((hub, hub.lock().next_read()?)));
-        let Some((hub, after)) = next else {
-            api.watching.is_behind.notified().await;
-            continue;
+        let (now, is_behind) = (clock::now(), &api.watching.is_behind);
+        let (hub, after) = match api.watching.hub.get().map(|hub| (hub, hub.lock().next_read(now))) {
+            Some((hub, NextRead::After(after))) => (hub, after),
+            Some((_, NextRead::At(at))) => {
+                let _ = tokio::time::timeout(at.since(now), is_behind.notified()).await;
+                continue;
+            }
+            Some((_, NextRead::Idle)) | None => {
+                is_behind.notified().await;
+                continue;
+            }
         };
         // For the events as they are read, and as they are queued.
         let memory = api.node.memory.backlogs.streams.reserve(2 * READ_BYTES as usize);

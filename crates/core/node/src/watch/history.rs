@@ -5,6 +5,32 @@ use super::stream::{QUEUE_BYTES_MAX, Stream};
 use super::{Hub, Index, KeyRange, StreamId};
 use bytes::Bytes;
 use etcd::etcdserverpb::{ResponseHeader, WatchResponse};
+use std::time::Duration;
+use stdx::Mono;
+
+/// A stream that has just missed a long read waits at most this long, so that those which arrive meanwhile share the next one.
+const GATHER: Duration = Duration::from_millis(100);
+
+/// What the reader of the history does next.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum NextRead {
+    /// It reads the events after this revision.
+    After(i64),
+    /// It asks again at this time, or when another stream waits.
+    At(Mono),
+    /// No stream waits.
+    Idle,
+}
+
+/// The order of the reads.
+#[derive(Debug, Default)]
+pub(super) struct Reads {
+    /// Whether the last one was for the stream that was closest to the present.
+    is_closest: bool,
+    /// Until `gathers_until`, no read begins before this revision for a stream that has had none.
+    passed: i64,
+    gathers_until: Mono,
+}
 
 /// The events of one read.
 struct Batch<'a> {
@@ -36,19 +62,31 @@ impl<W: Clone> Hub<W> {
         self.awaiting_history.insert(id);
     }
 
-    /// The revision after which the history is to be read next, if any stream waits. The stream that is furthest behind takes turns
-    /// with the one that is closest, so that streams come together, and a short way is not held up by a long one.
-    pub fn next_read(&mut self) -> Option<i64> {
+    /// The stream that is furthest behind takes turns with the one that is closest, so that streams come together, and a short way is
+    /// not held up by a long one.
+    pub fn next_read(&mut self, now: Mono) -> NextRead {
+        let reads = &mut self.reads;
+        if now >= reads.gathers_until {
+            (reads.passed, reads.gathers_until) = (0, now + GATHER);
+        }
+        reads.is_closest = !reads.is_closest;
         let streams = self.awaiting_history.iter().filter_map(|id| self.streams.get(id));
-        let wanted = streams.filter_map(|stream| stream.behind.first()).map(|(next, _)| next - 1);
-        self.reads_closest = !self.reads_closest;
-        if self.reads_closest { wanted.max() } else { wanted.min() }
+        let waiting = streams.filter_map(|stream| Some((stream.behind.first()?.0 - 1, stream.is_catching_up)));
+        let wanted = waiting.clone().filter(|(after, is_catching_up)| *is_catching_up || *after >= reads.passed);
+        match if reads.is_closest { wanted.max() } else { wanted.min() } {
+            Some((after, _)) => NextRead::After(after),
+            None if waiting.count() > 0 => NextRead::At(reads.gathers_until),
+            None => NextRead::Idle,
+        }
     }
 
     /// Takes the events after `after`, as in `advance`. `wake` gets the streams that wait no longer.
     pub fn caught_up(&mut self, after: i64, response: &WatchResponse, wake: &mut Vec<W>) {
-        let Hub { streams, index, awaiting_history, revision, .. } = self;
+        let Hub { streams, index, awaiting_history, revision, reads, .. } = self;
         let (batch, upto) = (Batch::of(response), response.header.as_ref().map_or(0, |header| header.revision));
+        if after < upto && upto < *revision {
+            reads.passed = reads.passed.max(upto);
+        }
         awaiting_history.retain(|id| {
             let Some(stream) = streams.get_mut(id) else { return false };
             if response.canceled {
@@ -56,6 +94,7 @@ impl<W: Clone> Hub<W> {
             } else if after < upto {
                 serve((*id, stream), index, &batch, (after, upto), *revision);
             }
+            stream.is_catching_up &= !stream.behind.is_empty();
             stream.answer_progress(*revision);
             let waits = stream.queued_bytes == 0 && !stream.behind.is_empty();
             wake.extend((!waits).then(|| stream.wake.clone()));
@@ -85,6 +124,7 @@ fn serve<W>(
     revision: i64,
 ) {
     let served = Vec::from_iter(stream.behind.range((after + 1, i64::MIN)..=(upto, i64::MAX)).copied());
+    stream.is_catching_up |= !served.is_empty();
     for (next, watch_id) in served {
         // The rest is read again when the client has read this.
         if stream.queued_bytes >= QUEUE_BYTES_MAX {

@@ -29,6 +29,7 @@ mod stream;
 mod tests;
 
 pub use answer::{Answer, Omitted};
+pub use history::NextRead;
 pub use range::KeyRange;
 pub use stream::Next;
 
@@ -53,8 +54,7 @@ pub struct Hub<W> {
     awaiting_progress: BTreeSet<StreamId>,
     /// Streams that wait for a read of the history.
     awaiting_history: BTreeSet<StreamId>,
-    /// Whether the last read was for the stream that was closest to the present.
-    reads_closest: bool,
+    reads: history::Reads,
     next_stream: StreamId,
 }
 
@@ -68,7 +68,7 @@ impl<W: Clone> Hub<W> {
             index: Index::default(),
             awaiting_progress: BTreeSet::new(),
             awaiting_history: BTreeSet::new(),
-            reads_closest: false,
+            reads: history::Reads::default(),
             next_stream: 1,
         }
     }

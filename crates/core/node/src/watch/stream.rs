@@ -85,6 +85,8 @@ pub(super) struct Stream<W> {
     pub watchers: BTreeMap<i64, Watcher>,
     /// Watchers that are served from the history, by the revision they need next.
     pub behind: BTreeSet<(i64, i64)>,
+    /// They have had a read of the history.
+    pub is_catching_up: bool,
     /// The client sent a progress request, which is answered once all watchers are synced.
     pub progress_asked: bool,
     pub queued_bytes: usize,
@@ -106,6 +108,7 @@ impl<W> Stream<W> {
             wake,
             watchers: BTreeMap::new(),
             behind: BTreeSet::new(),
+            is_catching_up: false,
             progress_asked: false,
             queued_bytes: 0,
             queue: VecDeque::new(),

@@ -1,11 +1,13 @@
 //! The responses to watchers, abbreviated: `0 created`, `0 put a=1@6 upto 7`, `read after 3`.
 
-use super::{Answer, Hub, KeyRange, Next};
+use super::{Answer, Hub, KeyRange, Next, NextRead};
 use bytes::Bytes;
 use etcd::etcdserverpb::watch_request::RequestUnion;
 use etcd::etcdserverpb::*;
 use etcd::mvccpb::{Event, KeyValue, event::EventType};
 use prost::Message as _;
+use std::time::Duration;
+use stdx::Mono;
 
 /// An answer as its client reads it.
 fn sent(answer: &Answer) -> WatchResponse {
@@ -107,7 +109,14 @@ impl Rig {
 
     fn next_read(&mut self) -> i64 {
         self.hub.await_history(self.id);
-        self.hub.next_read().unwrap()
+        let mut now = Mono(0);
+        loop {
+            match self.hub.next_read(now) {
+                NextRead::After(after) => return after,
+                NextRead::At(later) => now = later,
+                NextRead::Idle => panic!("no stream waits"),
+            }
+        }
     }
 
     fn caught_up(&mut self, after: i64, response: &WatchResponse) {
@@ -395,12 +404,31 @@ fn streams_that_resume_together_share_the_reads_of_the_history() {
         assert!(matches!((hub.next(*id), hub.next(*id)), (Next::Send(_), Next::Read)));
         hub.await_history(*id);
     }
-    let (mut reads, mut woken) = (Vec::new(), Vec::new());
-    while let Some(after) = hub.next_read() {
+    let (mut reads, mut woken, now) = (Vec::new(), Vec::new(), Mono(0));
+    while let NextRead::After(after) = hub.next_read(now) {
         hub.caught_up(after, &news("", (after + 10).min(100)), &mut woken);
         reads.push(after);
     }
     assert_eq!((reads[0], woken[0]), (98, 49), "a short way is not held up");
     assert!(reads.len() < 20, "{reads:?}");
     assert_eq!((woken.len(), hub.count()), (50, (50, 0)));
+}
+
+#[test]
+fn streams_that_resume_one_after_another_are_gathered() {
+    let (mut hub, mut reads, mut woken) = (Hub::new(100), 0, Vec::new());
+    for ms in 0..=1_000 {
+        let (id, now) = (hub.open(ms), Mono(0) + Duration::from_millis(ms));
+        let is_close = ms % 10 == 5;
+        let start_revision = if is_close { 99 } else { 2 };
+        let create = WatchCreateRequest { key: "idle".into(), start_revision, ..Default::default() };
+        hub.request(id, WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) }, 100);
+        hub.await_history(id);
+        while let NextRead::After(after) = hub.next_read(now) {
+            hub.caught_up(after, &news("", (after + 10).min(100)), &mut woken);
+            reads += usize::from(!is_close);
+        }
+        assert!(!is_close || woken.last() == Some(&ms), "a short way is not held up");
+    }
+    assert_eq!((reads, hub.count().1), (110, 0));
 }

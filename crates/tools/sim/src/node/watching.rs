@@ -7,7 +7,7 @@ use cluster::Freshness;
 use command::{Coordinate, Fault, Reply};
 use etcd::etcdserverpb::watch_request::RequestUnion;
 use etcd::etcdserverpb::{ResponseHeader, StatusResponse, WatchProgressRequest, WatchRequest, WatchResponse};
-use node::watch::{Hub, Next, StreamId};
+use node::watch::{Hub, Next, NextRead, StreamId};
 use prost::Message;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -215,9 +215,13 @@ impl SimNode {
     }
 
     fn read_history(&mut self, now: Mono, out: &mut Vec<NodeEffect>) {
-        let after = self.watching.hub.as_mut().and_then(Hub::next_read);
-        self.watching.reads = after.is_some();
-        after.into_iter().for_each(|after| self.ask(Ask::History(after), now, out));
+        let next = self.watching.hub.as_mut().map_or(NextRead::Idle, |hub| hub.next_read(now));
+        self.watching.reads = next != NextRead::Idle;
+        match next {
+            NextRead::After(after) => self.ask(Ask::History(after), now, out),
+            NextRead::At(at) => out.push(NodeEffect::wake(at.since(now), Wake::Read)),
+            NextRead::Idle => {}
+        }
     }
 
     /// Asks the replica here, or the leader where there is none.
