@@ -1,7 +1,6 @@
 //! Writes the commands of one log entry in RESP.
 
 use command::export::ExportOptions;
-use std::io::Write as _;
 
 /// The repeated arguments of one command. It is even, so that pairs stay together.
 const WORDS_MAX: usize = 1_024;
@@ -61,10 +60,19 @@ impl Commands {
 }
 
 fn encode(head: &[&[u8]], rest: &[impl AsRef<[u8]>], out: &mut Vec<u8>) {
-    let _ = write!(out, "*{}\r\n", head.len() + rest.len());
+    put_length(b'*', head.len() + rest.len(), out);
     for word in head.iter().copied().chain(rest.iter().map(AsRef::as_ref)) {
-        let _ = write!(out, "${}\r\n", word.len());
+        put_length(b'$', word.len(), out);
         out.extend_from_slice(word);
         out.extend_from_slice(b"\r\n");
     }
+}
+
+fn put_length(kind: u8, length: usize, out: &mut Vec<u8>) {
+    out.push(kind);
+    let first = out.len();
+    let rests = std::iter::successors(Some(length), |rest| (*rest >= 10).then_some(rest / 10));
+    out.extend(rests.map(|rest| b'0' + (rest % 10) as u8));
+    out[first..].reverse();
+    out.extend_from_slice(b"\r\n");
 }

@@ -5,8 +5,9 @@ use crate::records::{self, Garbage, Home, Kind, Name, Part, Record, damaged};
 use crate::split::{self, Given};
 use bytes::Bytes;
 use command::SlotRange;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use storage::{Batch, EngineError, Op};
+use xxhash_rust::xxh3::xxh3_64;
 
 /// The length of a Sub key before its part byte: the kind, the keyspace and the home.
 const SUB_PREFIX_BYTES: usize = 1 + 4 + Home::LEN;
@@ -114,16 +115,20 @@ impl<'a> Entry<'a> {
 
 /// The last change of each record, in the batch's order.
 fn last_changes(batch: &Batch) -> Vec<(&Bytes, Option<&Bytes>)> {
-    let (mut changes, mut seen) = (Vec::new(), BTreeSet::new());
-    for op in batch.ops.iter().rev().filter(|op| is_translated(op)) {
-        match op {
-            Op::Put(key, value) if seen.insert(&key[..]) => changes.push((key, Some(value))),
-            Op::Delete(key) if seen.insert(&key[..]) => changes.push((key, None)),
-            _ => {}
-        }
+    let translated = batch.ops.iter().filter(|op| is_translated(op)).map(|op| match op {
+        Op::Put(key, value) => Some((key, Some(value))),
+        Op::Delete(key) => Some((key, None)),
+        _ => None,
+    });
+    let mut changes = Vec::from_iter(translated);
+    // Keys share long prefixes, so their hashes compare faster.
+    let keys = changes.iter().zip(0..).filter_map(|(change, at)| change.map(|(key, _)| (xxh3_64(key), key, at)));
+    let mut keys: Vec<(u64, &Bytes, usize)> = keys.collect();
+    keys.sort_unstable();
+    for pair in keys.windows(2).filter(|pair| (pair[0].0, pair[0].1) == (pair[1].0, pair[1].1)) {
+        changes[pair[0].2] = None;
     }
-    changes.reverse();
-    changes
+    changes.into_iter().flatten().collect()
 }
 
 fn home_of(sub_key: &[u8]) -> Result<HomeKey, EngineError> {

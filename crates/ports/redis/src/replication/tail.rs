@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep};
 /// How often the supervisor looks for new shards, and a tail for room or its turn.
 const POLL: Duration = Duration::from_millis(20);
 /// The pause after a read that reached the log's end, in which entries gather.
-const GATHER: Duration = Duration::from_millis(5);
+const GATHER: Duration = Duration::from_millis(25);
 /// How often the logs of all replicas are held anew, for the event of a failover.
 const HOLD_INTERVAL: Duration = Duration::from_secs(1);
 const HOLD_LIMIT: Duration = Duration::from_millis(500);
