@@ -340,6 +340,11 @@ impl Held {
         if self.due_ms.take().is_some_and(|due| (env.proven_ms..env.now_ms).contains(&due)) {
             proposer.force_entry(cx);
         }
+        // The other sites are to get the corrected deadlines, and no time by which the wrong ones have passed.
+        if proposer.overlay.site_status().is_some_and(|status| status.is_retiming()) {
+            self.checked = Some(cx.state.applied.index);
+            return Ok(waited < HEARTBEAT);
+        }
         for _ in 0..PAGES_PER_ROUND {
             let mut page = match next_page(&self.pull, cx)? {
                 Answer::Page(page) if self.sent.0 > 0 || waited >= HEARTBEAT || self.pull.learns_from(&page) => page,

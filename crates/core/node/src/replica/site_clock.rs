@@ -18,18 +18,18 @@ impl SiteClock {
         proposer: &mut Proposer<R>,
         cx: &mut Context<'_, R>,
     ) -> Result<bool, EngineError> {
-        let now_ms = cx.time_ms();
-        if self.0 == Some((cx.now, now_ms)) {
+        let (now_ms, may_lack_step) = (cx.time_ms(), proposer.overlay.may_lack_clock_step());
+        if self.0 == Some((cx.now, now_ms)) && !may_lack_step {
             return Ok(false);
         }
         proposer.overlay.site_time = cx.handle().time.site_time(cx.now, now_ms);
-        let Some((at, read_ms)) = self.0.replace((cx.now, now_ms)) else { return Ok(false) };
-        let expected_ms = read_ms + cx.now.since(at).as_millis() as u64;
-        if now_ms < expected_ms + STEP_MS_MIN {
+        let expected = self.0.replace((cx.now, now_ms)).map(|(at, ms)| ms + cx.now.since(at).as_millis() as u64);
+        let from_ms = expected.filter(|expected_ms| now_ms >= expected_ms + STEP_MS_MIN).unwrap_or(now_ms);
+        if from_ms == now_ms && !may_lack_step {
             return Ok(false);
         }
         let env = cx.env();
-        proposer.build(cx, |builder, on| builder.note_clock_step(on, env, (expected_ms, now_ms)))?;
+        proposer.build(cx, |builder, on| builder.note_clock_step(on, env, (from_ms, now_ms)))?;
         proposer.drop_empty_entry();
         Ok(true)
     }

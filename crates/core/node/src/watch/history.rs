@@ -68,6 +68,9 @@ impl<W: Clone> Hub<W> {
         let reads = &mut self.reads;
         if now >= reads.gathers_until {
             (reads.passed, reads.gathers_until) = (0, now + GATHER);
+            for id in &self.awaiting_history {
+                self.streams.get_mut(id).into_iter().for_each(|stream| stream.is_catching_up = true);
+            }
         }
         reads.is_closest = !reads.is_closest;
         let streams = self.awaiting_history.iter().filter_map(|id| self.streams.get(id));

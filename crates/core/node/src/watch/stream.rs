@@ -85,7 +85,7 @@ pub(super) struct Stream<W> {
     pub watchers: BTreeMap<i64, Watcher>,
     /// Watchers that are served from the history, by the revision they need next.
     pub behind: BTreeSet<(i64, i64)>,
-    /// They have had a read of the history.
+    /// They have had a read of the history, or have waited for one long enough.
     pub is_catching_up: bool,
     /// The client sent a progress request, which is answered once all watchers are synced.
     pub progress_asked: bool,

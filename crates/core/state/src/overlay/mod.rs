@@ -51,6 +51,8 @@ pub struct Overlay {
     pub locks: Locks,
     /// Set in a site. `clear` keeps it.
     pub site_time: crate::sites::SiteTime,
+    /// The same.
+    pub site_term: crate::sites::Term,
     /// Open savepoints, innermost last.
     savepoints: Vec<Savepoint>,
 }
@@ -164,7 +166,8 @@ impl Overlay {
     /// Drops all effects and cached metadata.
     pub fn clear(&mut self) {
         let empty = Overlay::with_hash_seed(self.effects.seed()).sharing(Arc::clone(&self.accesses));
-        *self = Overlay { locks: std::mem::take(&mut self.locks), site_time: self.site_time, ..empty };
+        let Overlay { locks, site_time, site_term, .. } = std::mem::replace(self, empty);
+        (self.locks, self.site_time, self.site_term) = (locks, site_time, site_term);
     }
 
     /// Whether no effect is outstanding.

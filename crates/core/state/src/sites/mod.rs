@@ -42,6 +42,7 @@ mod visible;
 pub use digest::digest;
 pub use page::{Answer, KeyChange, MemberChange, Page, Pull, answer};
 pub use progress::{Cursor, Membership, Report, Slots};
+pub use provisional::Term;
 pub use records::KINDS;
 pub use relays::Ack;
 pub use status::{PeerStatus, Status};

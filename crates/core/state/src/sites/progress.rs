@@ -4,7 +4,7 @@ use super::backfill;
 use super::branches::Branches;
 use super::evictions::EvictionShare;
 use super::horizon::Horizon;
-use super::provisional::{Retiming, Term};
+use super::provisional::Retiming;
 use super::records::{NUMBERING_KEY, PROGRESS_KEY, epoch_key, lapsed_start};
 use super::relays::Relays;
 use crate::ctx::Ctx;
@@ -385,7 +385,6 @@ pub(crate) struct Site {
     pub(super) has_current_list: bool,
     pub(super) relays: Relays,
     pub(super) evictions: EvictionShare,
-    pub(super) term: Term,
 }
 
 /// What a savepoint restores.
@@ -411,7 +410,6 @@ impl Site {
             has_current_list: false,
             relays: Relays::default(),
             evictions: EvictionShare::default(),
-            term: Term::after(logged.last),
         })
     }
 
@@ -457,7 +455,8 @@ impl Staging<'_> {
     #[cold]
     fn load_site(&mut self, rng: &mut Rng) -> Result<(), EngineError> {
         if let Some(progress) = Progress::read(self.base)? {
-            let logged = decode(self.base.get(&NUMBERING_KEY)?)?.unwrap_or_default();
+            let logged: Numbering = decode(self.base.get(&NUMBERING_KEY)?)?.unwrap_or_default();
+            self.overlay.site_term.resume(logged.last);
             self.overlay.numbers.site = Some(Site::new(progress, logged, rng));
         }
         self.overlay.numbers.knows_site = true;
@@ -498,6 +497,7 @@ pub(super) fn adopt(ctx: &mut Ctx<'_>, membership: &Membership) -> Outcome<()> {
         let (membership, backfill) = (Membership { slots, ..Membership::default() }, Some(Backfill::default()));
         let progress = Progress { membership, backfill, last_slot: slots.end, ..Progress::default() };
         ctx.staging()?.overlay.numbers.site = Some(Site::new(progress, Numbering::default(), ctx.rng));
+        ctx.staging()?.overlay.site_term.resume(0);
     }
     let (synced_ms, staging) = (ctx.env.now_ms, ctx.staging()?);
     if membership.version > staging.site().progress.membership.version {

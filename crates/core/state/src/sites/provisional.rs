@@ -16,10 +16,13 @@ use super::records::{self, Place};
 use super::sweep::STEP_BYTES;
 use super::{lapsed, visible};
 use crate::ctx::Ctx;
+use crate::overlay::Overlay;
 use crate::records::{Head, Kind};
 use crate::reply::Outcome;
+use crate::staging::Staging;
 use bytes::Bytes;
 use command::Command;
+use std::mem::take;
 
 /// The note on a key whose deadline is a duration added to an unconfirmed time.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -59,21 +62,39 @@ pub(super) struct Retiming {
     next: Bytes,
 }
 
-/// What a leader has measured since it loaded the site's state.
+/// What a site's leader has measured in its term. It outlasts refused proposals.
 #[derive(Debug, Default)]
-pub(super) struct Term {
-    /// The feed's last number before.
-    number: u64,
+pub struct Term {
+    /// The feed's last number before it.
+    number: Option<u64>,
     /// The time of its first sweep or step.
     began_ms: Option<u64>,
     has_provisional_ttls: bool,
+    /// The steps that it has proposed.
+    steps: Vec<ClockStep>,
+    /// The sum of the forward steps that were refused, in milliseconds.
+    unlogged_ms: i64,
     /// The current command's TTLs, and those of the keys that it may rename or copy.
     candidates: Vec<ProvisionalTtl>,
 }
 
 impl Term {
-    pub fn after(number: u64) -> Term {
-        Term { number, ..Term::default() }
+    /// The leader goes on from applied state, whose feed ends at `last`.
+    pub(super) fn resume(&mut self, last: u64) {
+        self.number.get_or_insert(last);
+        for refused in self.steps.drain(..).filter(|step| step.number > last) {
+            // A rewind is refused together with its step.
+            self.began_ms = self.began_ms.map(|ms| ms.saturating_add_signed(-refused.by_ms.min(0)));
+            self.unlogged_ms += refused.by_ms.max(0);
+        }
+    }
+}
+
+impl Overlay {
+    /// Whether a step of the time may have been refused. [`ProposalBuilder::note_clock_step`](crate::ProposalBuilder) logs it again.
+    #[must_use]
+    pub fn may_lack_clock_step(&self) -> bool {
+        self.site_term.unlogged_ms > 0 || !self.numbers.knows_site && !self.site_term.steps.is_empty()
     }
 }
 
@@ -81,6 +102,8 @@ impl ProvisionalTtl {
     fn after(self, step: &ClockStep) -> ProvisionalTtl {
         let by_ms = match self.number {
             number if number >= step.number => 0,
+            // It stays expired. Another write of its deadline could only hit a new key of that name.
+            _ if step.by_ms > 0 && self.seen_ms > self.at_ms => 0,
             number if number > step.term_number => step.by_ms,
             _ => (step.term_began_ms as i64).saturating_sub_unsigned(self.seen_ms).min(0),
         };
@@ -96,16 +119,20 @@ impl ProvisionalTtl {
 #[inline]
 pub(crate) fn note_ttl(ctx: &mut Ctx<'_>, at_ms: u64) -> Outcome<()> {
     if ctx.journal.is_recording() && ctx.staging()?.overlay.site_time.is_provisional {
-        let (seen_ms, site) = (ctx.env.now_ms, ctx.staging()?.site());
-        site.term.candidates.push(ProvisionalTtl { at_ms, seen_ms, number: site.numbering.last + 1 });
+        let (seen_ms, number) = (ctx.env.now_ms, ctx.staging()?.site().numbering.last + 1);
+        term(ctx)?.candidates.push(ProvisionalTtl { at_ms, seen_ms, number });
     }
     Ok(())
+}
+
+fn term<'c>(ctx: &'c mut Ctx<'_>) -> Outcome<&'c mut Term> {
+    Ok(&mut ctx.staging()?.overlay.site_term)
 }
 
 /// Corrects the keys of a command ahead of the sweep, and remembers their TTLs.
 pub(super) fn begin_command(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome<()> {
     let staging = ctx.staging()?;
-    staging.site().term.candidates.clear();
+    staging.overlay.site_term.candidates.clear();
     if !staging.overlay.site_time.is_provisional && staging.site().progress.retiming.is_none() {
         return Ok(());
     }
@@ -113,7 +140,7 @@ pub(super) fn begin_command(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome<()> {
         let name = ctx.name(&cmd.args[key.position])?;
         let mut cells = KeyCells::of_key(ctx, &name)?;
         let has_moved = retime(ctx, &mut cells)?;
-        ctx.staging()?.site().term.candidates.extend(cells.provisional_ttl());
+        term(ctx)?.candidates.extend(cells.provisional_ttl());
         if has_moved {
             cells.save(ctx, None)?;
         }
@@ -127,48 +154,55 @@ pub(super) fn mark(ctx: &mut Ctx<'_>, cells: &mut KeyCells, head: Head) -> Outco
     if head.cap.is_some_and(|cap| ctx.env.now_ms.saturating_add(cap.max_age_ms.get()) == at_ms) {
         note_ttl(ctx, at_ms)?;
     }
+    let Some(ttl) = term(ctx)?.candidates.iter().rfind(|ttl| ttl.at_ms == at_ms).copied() else { return Ok(()) };
     let site = ctx.staging()?.site();
-    let ttl = site.term.candidates.iter().rev().find(|ttl| ttl.at_ms == at_ms);
-    if let Some(ttl) = ttl.filter(|_| site.progress.has_current_format()) {
-        cells.set_provisional_ttl(ProvisionalTtl { number: ttl.number.min(site.numbering.last), ..*ttl });
-        site.term.has_provisional_ttls = true;
+    if site.progress.has_current_format() {
+        cells.set_provisional_ttl(ProvisionalTtl { number: ttl.number.min(site.numbering.last), ..ttl });
+        term(ctx)?.has_provisional_ttls = true;
     }
     Ok(())
 }
 
 /// Notes that a TTL which this leader has measured has run out, so that no later leader revives the key.
 pub(super) fn note_expiry(ctx: &mut Ctx<'_>, cells: &mut KeyCells) -> Outcome<()> {
-    let site = ctx.staging()?.site();
-    let is_measured = |ttl: &ProvisionalTtl| ttl.number > site.term.number && site.progress.retiming.is_none();
-    if let Some(ttl) = cells.provisional_ttl().filter(is_measured) {
+    let Some(ttl) = cells.provisional_ttl() else { return Ok(()) };
+    if Some(ttl.number) > term(ctx)?.number && ctx.staging()?.site().progress.retiming.is_none() {
         cells.set_provisional_ttl(ProvisionalTtl { seen_ms: ttl.at_ms.saturating_add(1), ..ttl });
     }
     Ok(())
 }
 
-/// Logs that the shard's time has changed from `from_ms` to `to_ms`, and starts the sweep.
+/// Logs that the shard's time has changed from `from_ms` to `to_ms`, after any step that was refused.
 pub(super) fn note_step(ctx: &mut Ctx<'_>, from_ms: u64, to_ms: u64) -> Outcome<()> {
-    let (by_ms, staging) = ((to_ms as i64).saturating_sub_unsigned(from_ms), ctx.staging()?);
-    let site = staging.site();
-    let term_began_ms = site.term.began_ms.unwrap_or(from_ms).saturating_add_signed(by_ms);
-    site.term.began_ms = Some(term_began_ms);
-    if site.progress.has_current_format() && (by_ms < 0 || site.term.has_provisional_ttls) {
-        let step = ClockStep { number: site.next_dot().number, by_ms, term_number: site.term.number, term_began_ms };
+    let (by_ms, refused_ms) = ((to_ms as i64).saturating_sub_unsigned(from_ms), take(&mut term(ctx)?.unlogged_ms));
+    let began_ms = *term(ctx)?.began_ms.get_or_insert(from_ms);
+    log_step(ctx.staging()?, refused_ms, began_ms);
+    log_step(ctx.staging()?, by_ms, began_ms.saturating_add_signed(by_ms));
+    Ok(())
+}
+
+/// Starts the sweep, if the step can move a deadline.
+fn log_step(staging: &mut Staging<'_>, by_ms: i64, term_began_ms: u64) {
+    let term = &mut staging.overlay.site_term;
+    term.began_ms = Some(term_began_ms);
+    let (term_number, may_move) = (term.number.unwrap_or(0), by_ms < 0 || by_ms > 0 && term.has_provisional_ttls);
+    if may_move && staging.site().progress.has_current_format() {
+        let step = ClockStep { number: staging.site().next_dot().number, by_ms, term_number, term_began_ms };
+        staging.overlay.site_term.steps.push(step);
         staging.change_progress(|progress| {
             let retiming = progress.retiming.get_or_insert_default();
             retiming.steps.push(step);
             retiming.next = Bytes::from_static(&[Kind::HeadCell as u8]);
         });
     }
-    Ok(())
 }
 
 /// Visits about `max` keys. Returns whether a sweep was under way.
 pub(super) fn sweep(ctx: &mut Ctx<'_>, max: usize) -> Outcome<bool> {
-    let (now_ms, site) = (ctx.env.now_ms, ctx.staging()?.site());
-    site.term.began_ms.get_or_insert(now_ms);
-    site.term.candidates.clear();
-    let progress = site.progress.clone();
+    let (now_ms, term) = (ctx.env.now_ms, term(ctx)?);
+    term.began_ms.get_or_insert(now_ms);
+    term.candidates.clear();
+    let progress = ctx.staging()?.site().progress.clone();
     let Some(retiming) = &progress.retiming else { return Ok(false) };
     let mut scanned = records::scan(ctx, &retiming.next, &[Kind::HeadCell as u8 + 1], max)?;
     let full = ctx.effects_bytes() + STEP_BYTES;
@@ -197,7 +231,9 @@ pub(super) fn retime(ctx: &mut Ctx<'_>, cells: &mut KeyCells) -> Outcome<bool> {
     cells.set_provisional_ttl(ttl);
     let is_revived = cells.lapsed_at().is_some() && !cells.stays_lapsed(ctx.env.now_ms);
     let members = if is_revived { lapsed::revive(ctx, cells)? } else { Vec::new() };
+    let cap = cells.record(ctx)?.1.and_then(|record| record.head.cap);
     visible::show(ctx, cells, members)?;
+    cap.into_iter().try_for_each(|cap| visible::show_cap(ctx, cells, cap))?;
     Ok(true)
 }
 

@@ -42,6 +42,12 @@ impl Status {
         &self.progress.membership
     }
 
+    /// Whether it is moving deadlines after a step of its time.
+    #[must_use]
+    pub fn is_retiming(&self) -> bool {
+        self.progress.retiming.is_some()
+    }
+
     /// Whether it writes on branches.
     #[must_use]
     pub fn has_branches(&self) -> bool {

@@ -32,8 +32,11 @@ pub struct UnconfirmedTime {
     pub since_ms: u64,
 }
 
-/// Fails if a command of a script that may write names a key that may still be alive.
+/// Corrects the deadlines of the keys that a script's command names, and fails if one of them may still be alive.
 pub(crate) fn check_time(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome<()> {
+    if ctx.journal.is_recording() {
+        super::provisional::begin_command(ctx, cmd)?;
+    }
     UnconfirmedTime::of(ctx)?.map_or(Ok(()), |time| time.check_sources(ctx, cmd))
 }
 

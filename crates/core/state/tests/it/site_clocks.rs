@@ -125,6 +125,9 @@ fn a_retention_rule_follows_the_corrected_clock() {
     correct(&mut sites);
     sites.converge();
     assert_ttl(&mut sites, "capped", 600);
+    sites.set_retention(US, 2, None);
+    sites.converge();
+    assert_ttl(&mut sites, "capped", -1);
 }
 
 #[test]
@@ -178,4 +181,22 @@ fn a_date_that_only_the_wrong_clock_has_passed_deletes_no_key() {
     assert_eq!(sites.run(US, "GET k"), Reply::bulk(b"v"));
     sites.run(US, "PEXPIREAT k 1");
     assert_eq!(sites.run(US, "EXISTS k"), Reply::Integer(0));
+}
+
+#[test]
+fn a_refused_step_is_logged_again_and_scripts_read_the_corrected_keys() {
+    let mut sites = Sites::new();
+    reboot(&mut sites, -2 * HOUR_MS);
+    sites.run(US, "SET count 41 EX 600");
+    sites.0[US].settle();
+    correct(&mut sites);
+    let term = sites.0[US].lead(|_, on, _| std::mem::take(&mut on.overlay.site_term));
+    sites.0[US].lose();
+    sites.0[US].lead(|_, on, _| on.overlay.site_term = term);
+    assert!(sites.0[US].lead(|_, on, _| on.overlay.may_lack_clock_step()));
+    correct(&mut sites);
+    sites.run(US, "EVAL \"return redis.call('SET', 'copy', redis.call('GET', 'count') or 0)\" 0");
+    sites.converge();
+    assert_eq!(sites.run(EU, "GET copy"), Reply::bulk(b"41"));
+    assert_ttl(&mut sites, "count", 600);
 }

@@ -55,6 +55,11 @@ impl History {
         self.shards.get(&shard).into_iter().flatten().map(|(index, write)| (*index, write))
     }
 
+    /// The changes of a shard's log, in order.
+    pub fn batches(&self, shard: ShardId) -> impl Iterator<Item = &Batch> {
+        self.writes(shard).map(|(_, write)| &write.batch)
+    }
+
     /// Whether a plan holds every write that was committed by a time.
     pub fn is_covered(&self, plan: &Plan, by: Mono) -> bool {
         plan.shards

@@ -36,6 +36,7 @@ mod members;
 mod prefixes;
 mod progress;
 mod replicas;
+pub mod replication;
 mod retention;
 mod retries;
 mod standby;

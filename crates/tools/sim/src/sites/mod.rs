@@ -20,7 +20,7 @@ mod shard;
 mod snapshots;
 mod steps;
 
-pub(crate) use shard::TIME_ZERO;
+pub(crate) use shard::{Disk, Shard, TIME_ZERO};
 
 use crate::layers::Cases;
 use crate::random::pick;
@@ -29,7 +29,6 @@ use crate::world::Note;
 use crdt::SiteId;
 use operation::{KEYS, Key};
 use oracle::Oracle;
-use shard::Shard;
 use snapshots::{Snapshots, Staleness};
 use state::sites::{Page, Pull};
 use std::collections::{BTreeMap, BTreeSet};

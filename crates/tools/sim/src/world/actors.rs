@@ -8,6 +8,7 @@ use super::auditor::Auditor;
 use super::cut_restorer::CutRestorer;
 use super::disruptor::Disruptor;
 use super::filler::Filler;
+use super::follower::Follower;
 use super::layers::Layers;
 use super::machines::Machines;
 use super::operators::Operators;
@@ -49,6 +50,7 @@ pub struct Actors {
     pub disruptor: Disruptor,
     pub filler: Option<Filler>,
     pub archivist: Option<Archivist>,
+    pub follower: Option<Follower>,
     pub layers: Option<Layers>,
 }
 
@@ -63,6 +65,7 @@ impl Actors {
             disruptor: Disruptor::new(plan),
             filler: None,
             archivist: backup.map(|chore| Archivist::new(chore.dice)),
+            follower: Follower::new(plan),
             layers: Layers::new(plan),
         }
     }

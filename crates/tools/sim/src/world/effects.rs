@@ -275,6 +275,9 @@ impl World {
             Seen::Leads(..) => self.clients.observe(Observation::Election),
             _ => {}
         }
+        if let (Some(follower), Seen::Entries(shard, entries)) = (&mut self.actors.follower, &seen) {
+            follower.history.committed(*shard, entries, self.now);
+        }
         match (&mut self.actors.archivist, &seen) {
             (Some(archivist), Seen::Entries(shard, entries)) => archivist.history.committed(*shard, entries, self.now),
             (Some(archivist), Seen::Acknowledged(shard, index)) => {

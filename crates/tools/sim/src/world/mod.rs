@@ -18,6 +18,7 @@ mod engines;
 mod erasures;
 mod faults;
 mod filler;
+mod follower;
 mod gateway_node;
 mod lags;
 mod layers;
@@ -286,9 +287,10 @@ impl World {
 
     /// How often each case of the plan's layer has occurred.
     pub fn cases(&self) -> Cases {
-        let Actors { layers, disruptor, cut_restorer, .. } = &self.actors;
+        let Actors { layers, disruptor, cut_restorer, follower, .. } = &self.actors;
         let mut cases = layers.as_ref().map(|layers| layers.cases.clone()).unwrap_or_default();
         cases.extend(transactions::cases(&self.nodes, &self.plan, disruptor, cut_restorer.as_ref()));
+        cases.extend(follower.iter().flat_map(follower::Follower::cases));
         cases.extend(sites::cases(&self.nodes.map(), &self.plan, &self.counts));
         cases
     }
@@ -465,10 +467,11 @@ impl World {
         self.require(sites::check(&self.nodes, &self.plan, history));
     }
 
-    /// Checks the audit log, the counted sizes and the subject indexes. All replicas must have caught up.
+    /// Checks the audit log, the counted sizes, the subject indexes and a Redis replica. All replicas must have caught up.
     pub fn check_stored_state(&mut self) {
         self.act(|actors, scene, out| {
             actors.auditor.iter().for_each(|auditor| out.require(auditor.check_log(scene.nodes)));
+            actors.follower.iter_mut().for_each(|follower| out.require(follower.check(scene.nodes)));
             quotas::check_sizes(scene.nodes, out);
             privacy::check_subject_indexes(scene.nodes, out);
         });

@@ -47,6 +47,7 @@ impl<R: Clone> Leader<R> {
         if !self.is_unhindered(cx) {
             return Ok(());
         }
+        self.review_time(cx)?;
         let (step, has_waited) = counting_waits(|| {
             let interruption = self.evaluate_under_lock(tasks, queue, &cx.state.store.read(), cx);
             match interruption {
