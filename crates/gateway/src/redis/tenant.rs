@@ -139,7 +139,7 @@ impl Tenancy {
             return Some(Held::OverConnections(reply));
         }
         let account = self.account.as_ref().filter(|_| !flags.has(Flag::Admin))?;
-        let admit = || account.admit(class_of(command), cx.now);
+        let admit = || account.admit_received(class_of(command), command.size_bytes(), cx.now);
         match ticket.map_or_else(admit, |ticket| account.resume(ticket, cx.now)) {
             Admission::Granted => None,
             Admission::Delayed(ticket) => {

@@ -23,6 +23,8 @@ struct Tenant {
     seat: Option<Seat>,
     /// What was used before the first request.
     unpaid: Usage,
+    /// The bytes that were charged on arrival since the last admission.
+    received: usize,
 }
 
 impl Client {
@@ -38,6 +40,16 @@ impl Client {
             Some(account) => account.record(&Tally::of(usage), clock::now()),
             None => tenant.unpaid += usage,
         }
+    }
+
+    /// Charges input whose request is not admitted yet.
+    pub fn charge_received(&self, bytes: usize) {
+        self.tenant.lock().received += bytes;
+        self.charge(Usage { bytes_in: bytes as u64, ..Usage::default() });
+    }
+
+    pub(super) fn take_received(&self) -> usize {
+        std::mem::take(&mut self.tenant.lock().received)
     }
 
     /// Makes the connection that of a user in a namespace. Returns the account, and the usage that is still to be charged to it.

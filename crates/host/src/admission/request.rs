@@ -208,12 +208,13 @@ impl Request {
 
     async fn await_quota(&self, client: &Client, account: &Account, cost: Cost) -> Result<(), Box<tenancy::Refusal>> {
         client.take_seat()?;
+        let received = client.take_received();
         if !account.is_restricted() {
             return Ok(());
         }
         let bytes = if let Cost::Body(bytes) = cost { bytes } else { 0 };
         let class = if self.operation.is_write { Class::Write(bytes) } else { Class::Read };
-        let mut admission = account.admit(class, clock::now());
+        let mut admission = account.admit_received(class, received, clock::now());
         loop {
             match admission {
                 Admission::Granted => return Ok(()),

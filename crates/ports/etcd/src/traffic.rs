@@ -42,9 +42,9 @@ impl AsyncRead for Metered {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let before = buffer.filled().len();
         ready!(Pin::new(&mut self.stream).poll_read(cx, buffer))?;
-        let bytes_in = (buffer.filled().len() - before) as u64;
-        self.node.meters.etcd_received_bytes.add(bytes_in);
-        self.client.charge(Usage { bytes_in, ..Usage::default() });
+        let bytes = buffer.filled().len() - before;
+        self.node.meters.etcd_received_bytes.add(bytes as u64);
+        self.client.charge_received(bytes);
         Poll::Ready(Ok(()))
     }
 }

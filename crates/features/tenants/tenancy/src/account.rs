@@ -202,7 +202,12 @@ impl Account {
 
     /// Decides about a request, and charges it unless it is refused.
     pub fn admit(&self, class: Class, now: Mono) -> Admission {
-        let wait = match self.charge_quotas(class, now) {
+        self.admit_received(class, 0, now)
+    }
+
+    /// The same for a request of which up to `received` bytes were charged as they arrived.
+    pub fn admit_received(&self, class: Class, received: usize, now: Mono) -> Admission {
+        let wait = match self.charge_quotas(class, received, now) {
             Ok(wait) => wait,
             Err(refusal) => return Admission::Refused(self.refuse(refusal)),
         };
@@ -236,11 +241,11 @@ impl Account {
     }
 
     /// A request that one quota refuses is not charged to the other.
-    fn charge_quotas(&self, class: Class, now: Mono) -> Result<Duration, Refusal> {
+    fn charge_quotas(&self, class: Class, received: usize, now: Mono) -> Result<Duration, Refusal> {
         let mut wait = Duration::ZERO;
         if class != Class::Connection {
             for limiter in &self.limiters {
-                wait = wait.max(limiter.lock().check(class == Class::Script, now)?);
+                wait = wait.max(limiter.lock().check(class == Class::Script, received, now)?);
             }
             self.take(REQUESTS, 1.0, now);
         }

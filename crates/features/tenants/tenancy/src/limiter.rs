@@ -87,12 +87,17 @@ impl Limiter {
         self.quota.clone_from(quota);
     }
 
-    /// How long a request has to wait. It takes nothing yet.
-    pub fn check(&mut self, is_script: bool, now: Mono) -> Result<Duration, Refusal> {
+    /// How long a request has to wait. It takes nothing yet, and does not wait for its own `received` bytes.
+    pub fn check(&mut self, is_script: bool, received: usize, now: Mono) -> Result<Duration, Refusal> {
         let mut longest: Option<(Duration, Resource, u64)> = None;
         for (resource, flow) in FLOWS.iter().zip(&mut self.flows) {
             let Some(flow) = flow.as_mut().filter(|_| is_script || *resource != Resource::ScriptTime) else { continue };
-            let mut wait = flow.bucket.wait(now);
+            let own = if *resource == Resource::Bandwidth { received as f64 } else { 0.0 };
+            let mut wait = flow.bucket.wait_for(flow.bucket.end_of_line() - own, now);
+            if own > 0.0 && wait > DELAY_MAX {
+                // The next attempt waits for this one's bytes too.
+                wait = flow.bucket.wait(now);
+            }
             // Load that has just arrived meets an idle node's share, which says nothing about the whole quota.
             if *resource == Resource::Rate && !flow.demand.is_throttled {
                 wait = wait.min(DELAY_MAX);

@@ -411,3 +411,17 @@ fn requests_on_credit_count_against_the_rate() {
     }
     assert_eq!(served, 10_001);
 }
+
+#[test]
+fn a_large_request_passes_after_the_wait_that_its_refusal_names() {
+    let mut world = World::new(1);
+    world.limit("ada", Resource::Bandwidth, 30_000);
+    let account = world.nodes[0].account(DEFAULT_NAMESPACE, b"ada");
+    let send = |now| {
+        account.record(&Tally::of(Usage { bytes_in: 90_000, ..Usage::default() }), now);
+        account.admit_received(Class::Write(90_000), 90_000, now)
+    };
+    assert!(matches!(send(world.now), Admission::Granted));
+    let Admission::Refused(refusal) = send(world.now) else { panic!("the first request has used up the quota") };
+    assert!(matches!(send(world.now + refusal.retry_after + STEP), Admission::Granted));
+}
