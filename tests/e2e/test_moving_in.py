@@ -16,6 +16,7 @@ from .harness import proc
 from .harness.consul import LOOPBACK, Client, RealConsul
 from .harness.nodes import Nodes
 from .harness.resp import ask
+from .harness.restores import succeeds
 
 LOCKS = 10
 ALL_KEYS = {"key": b64("\0"), "range_end": b64("\0")}
@@ -126,6 +127,19 @@ def test_an_import_into_the_redis_port_names_the_right_one(system, source):
     assert "name the port of listen.etcd" in done.stderr
 
 
+def test_an_import_waits_for_a_bandwidth_quota_and_names_a_storage_quota(system, source, target, tmp_path):
+    for number in range(3):
+        put(source, f"large/{number}", "v" * 600_000)
+    words = import_words(system, locate(source, "live", None), system.nodes[0].etcd)
+    succeeds(system.nodes[0], "quota", "set", "namespace", "coordination", "--bandwidth", "700kB")
+    subprocess.run(words, check=True, cwd=tmp_path)
+    succeeds(system.nodes[0], "quota", "remove", "namespace", "coordination")
+    assert contents(target) == contents(source)
+    succeeds(system.nodes[0], "namespace", "set", "coordination", "--storage", "1MB")
+    done = subprocess.run([*words, "--replace"], capture_output=True, text=True, check=False, cwd=tmp_path)
+    assert "has reached its storage quota" in done.stderr
+
+
 def test_a_target_with_data_goes_on_above_both(system, source, target):
     before = max(put(target, "own", str(number)) for number in range(200))
     assert before > revision(source)
@@ -215,6 +229,23 @@ def test_a_lock_outlasts_its_instances_registration_and_another_import_takes_not
     assert target.get(f"session/info/{session}")[0]["NodeChecks"] == ["serfHealth", "service:web"]
     target.put("agent/check/fail/service:web")
     proc.wait_for("the failed check to release the lock", lambda: "Session" not in target.get("kv/kept")[0])
+
+
+def test_another_import_lowers_no_index_of_a_deleted_key_or_a_lock(system):
+    target = Client(system.nodes[0].consul)
+    with RealConsul() as real, ThreadPoolExecutor(1) as pool:
+        source, location = real.client(), f"consul://{LOOPBACK}:{real.client().port}"
+        source.put("kv/gone", b"v")
+        run_import(system, location, target.port)
+        for client in (source, target):
+            assert client.put("kv/lock", b"v", acquire=client.put("session/create", {})["ID"])
+        target.call("DELETE", "kv/gone")
+        absent, [held] = target.request("GET", "kv/gone").index, target.get("kv/lock")
+        blocked = pool.submit(target.get, "kv/gone", index=absent, wait="1h")
+        run_import(system, location, target.port, "--replace")
+        assert blocked.result()[0]["ModifyIndex"] > absent
+    [lock] = target.get("kv/lock")
+    assert (lock["LockIndex"], lock["CreateIndex"]) == (held["LockIndex"] + 1, held["CreateIndex"])
 
 
 def test_a_replaced_key_gets_a_higher_index(system):

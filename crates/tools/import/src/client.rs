@@ -95,6 +95,40 @@ impl<'a> Retries<'a> {
         thread::sleep(self.backoff.next_pause());
         Ok(())
     }
+
+    /// Waits for as long as a quota asks, if that is the reason. Such a wait does not count towards the timeout.
+    ///
+    /// # Errors
+    /// The import was interrupted.
+    pub fn wait_for_quota(&mut self, server: &dyn Display, reason: &str) -> Result<bool, Error> {
+        let Some(wait) = quota_wait(reason) else { return Ok(false) };
+        self.is_shown = true;
+        self.control.set_retrying(Some(format!("retrying {server} ({})", stdx::escape(reason))));
+        self.control.sleep_until(Instant::now() + wait)?;
+        self.since = Instant::now();
+        Ok(true)
+    }
+}
+
+/// The wait in a refusal by one of Polder's quotas.
+pub fn quota_wait(reason: &str) -> Option<Duration> {
+    let (ms, _) = reason.split_once("retry in ")?.1.split_once(" ms: ")?;
+    Some(Duration::from_millis(ms.parse::<u32>().ok()?.into()))
+}
+
+/// Whether an etcd or Consul port refuses a write for lack of space.
+pub fn is_full(reason: &str) -> bool {
+    reason.contains("database space exceeded")
+}
+
+/// Adds what to do about a full namespace.
+pub fn with_remedy(reason: String) -> String {
+    match is_full(&reason) {
+        true => format!(
+            "{reason}; the namespace has reached its storage quota (`polder namespace show NAME`), or the disks are full. Make room, and run the command again"
+        ),
+        false => reason,
+    }
 }
 
 impl Drop for Retries<'_> {

@@ -22,6 +22,7 @@ pub fn parse(mut fields: Fields, value_bytes_max: usize) -> Result<Import, Error
     };
     Ok(Import {
         index: fields.get("Index")?,
+        seen: fields.get("Seen")?,
         replaces: fields.get("Replace")?,
         sessions: fields.objects("Sessions")?.into_iter().map(session).collect::<Result<_, Error>>()?,
         entries: fields.objects("Entries")?.into_iter().map(entry).collect::<Result<_, Error>>()?,

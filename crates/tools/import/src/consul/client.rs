@@ -1,6 +1,6 @@
 //! A client of Consul's HTTP API. It retries transient failures, rotating through the nodes.
 
-use crate::client::Retries;
+use crate::client::{Retries, is_full, with_remedy};
 use crate::socket::tls_error;
 use crate::{Address, Control, Error};
 use base64::Engine as _;
@@ -110,6 +110,12 @@ impl<'a> Client<'a> {
                 }
                 Err(error) => error.to_string(),
             };
+            if is_full(&reason) {
+                return Err(Error::Server(self.address().to_string(), with_remedy(reason)));
+            }
+            if retries.wait_for_quota(self.address(), &reason)? {
+                continue;
+            }
             retries.wait(self.address(), &reason)?;
             self.failures.fetch_add(1, Relaxed);
         }

@@ -30,6 +30,8 @@ struct Omissions {
 pub struct Ordered<'a> {
     target: &'a Client<'a>,
     index: u64,
+    /// The highest index that a client may have had from the target's KV store.
+    seen: u64,
     replaces: bool,
     /// The keys that await their sessions, by those.
     locked: BTreeMap<String, Vec<Entry>>,
@@ -42,8 +44,9 @@ impl<'a> Ordered<'a> {
         for path in INDEXED {
             index = index.max(source.send(path, None)?.index);
         }
+        let seen = target.send(INDEXED[0], None)?.index;
         let answer = target.send("polder/import", Some(json!({ "Index": index }).to_string().as_bytes()))?;
-        Ok(answer.refusal().is_none().then(|| Ordered { target, index, replaces, locked: BTreeMap::new() }))
+        Ok(answer.refusal().is_none().then(|| Ordered { target, index, seen, replaces, locked: BTreeMap::new() }))
     }
 
     /// Writes the keys that are not locked.
@@ -84,7 +87,7 @@ impl<'a> Ordered<'a> {
             return Ok(());
         }
         self.target.control.pace(bytes / 4 * 3)?;
-        let body = json!({ "Index": self.index, "Replace": self.replaces, "Sessions": sessions, "Entries": entries });
+        let body = json!({ "Index": self.index, "Seen": self.seen, "Replace": self.replaces, "Sessions": sessions, "Entries": entries });
         let answer = self.target.send("polder/import", Some(body.to_string().as_bytes()))?;
         match (answer.refusal().filter(|_| matches!(answer.status, 400 | 413)), entries) {
             (Some(why), [entry]) => report.omit(&format!("key {}", entry.key), &why),

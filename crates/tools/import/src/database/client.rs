@@ -1,7 +1,7 @@
 //! A client of etcd's JSON API. It retries transient failures, rotating through the nodes.
 
 use crate::address::Address;
-use crate::client::Retries;
+use crate::client::{Retries, quota_wait, with_remedy};
 use crate::socket::{self, tls_error};
 use crate::{Control, Error};
 use bytes::BytesMut;
@@ -92,7 +92,7 @@ impl<'a> Client<'a> {
 
     /// The error that ends the import, with the current node's address.
     pub fn failed(&self, refusal: Refusal) -> Error {
-        Error::Server(self.addresses[self.at].to_string(), refusal.0)
+        Error::Server(self.addresses[self.at].to_string(), with_remedy(refusal.0))
     }
 
     /// The response to a request that has to succeed.
@@ -122,6 +122,7 @@ impl<'a> Client<'a> {
                     text
                 }
                 Ok(Attempt::Refused(refusal)) => return Ok(Err(refusal)),
+                Ok(Attempt::Failed(reason)) if retries.wait_for_quota(&self.addresses[self.at], &reason)? => continue,
                 Ok(Attempt::Failed(reason)) => reason,
                 Err(refusal) => return Err(self.failed(refusal)),
             };
@@ -227,7 +228,9 @@ impl<'a> Client<'a> {
         }
         let Failure { error, message, code } = serde_json::from_slice(&body).map_err(|_| other_port())?;
         let error = error.unwrap_or(message);
-        let passes = code == etcd::Code::Unavailable as i32 || error == etcd::Error::TooManyRequests.text();
+        let passes = code == etcd::Code::Unavailable as i32
+            || error == etcd::Error::TooManyRequests.text()
+            || quota_wait(&error).is_some();
         Ok(if passes { Attempt::Failed(error) } else { Attempt::Refused(Refusal(error)) })
     }
 }

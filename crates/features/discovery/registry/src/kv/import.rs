@@ -22,6 +22,8 @@ const CONFLICT: &str = "the target has another value or holder; --replace overwr
 pub struct Import {
     /// That registry's index. Every later change gets a higher one.
     pub index: i64,
+    /// The KV store's index before the import. A key with no higher index gets a new one, or a client could see its index fall.
+    pub seen: i64,
     /// Whether keys that exist are overwritten.
     pub replaces: bool,
     /// Sessions, each with the index that created it. Their TTLs start again.
@@ -130,12 +132,14 @@ impl Registry {
         let known =
             BTreeMap::from_iter(known.into_iter().flatten().filter_map(Entry::of).map(|it| (it.key.clone(), it)));
         let next_index = self.keyspace.revision(Consistency::Linearizable).await? + 1;
-        for Entry { key, mut record, create_index, mut modify_index } in import.entries {
+        for Entry { key, mut record, mut create_index, mut modify_index } in import.entries {
             if let Err(invalid) = Operation::new(Verb::Set, &key).check(&Permissions::ALL) {
                 omissions.keys.insert(key, invalid.to_string());
                 continue;
             }
-            if let Some(Entry { record: old, modify_index: old_index, .. }) = known.get(&key) {
+            if let Some(Entry { record: old, create_index: old_create_index, modify_index: old_index, .. }) =
+                known.get(&key)
+            {
                 if (&old.value, old.flags, &old.session) == (&record.value, record.flags, &record.session) {
                     continue;
                 }
@@ -143,9 +147,14 @@ impl Registry {
                     omissions.keys.insert(key, CONFLICT.to_owned());
                     continue;
                 }
-                // No index of a key may fall.
-                record.lock_index = record.lock_index.max(old.lock_index);
+                // No index of a key may fall, and no two holders share one.
+                let is_acquired = !record.session.is_empty() && record.session != old.session;
+                record.lock_index = record.lock_index.max(old.lock_index.saturating_add(is_acquired.into()));
+                create_index = create_index.max(*old_create_index);
                 modify_index = if modify_index > *old_index { modify_index } else { next_index };
+            }
+            if modify_index <= import.seen {
+                modify_index = next_index;
             }
             let indexes = (create_index, modify_index);
             if holders.contains(&record.session) {
