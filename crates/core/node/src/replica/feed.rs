@@ -44,6 +44,8 @@ const LINGER: Duration = Duration::from_millis(10);
 const HEARTBEAT: Duration = Duration::from_millis(500);
 /// A pull is repeated after this long without a page.
 const SILENCE: Duration = Duration::from_millis(1_500);
+/// Nodes that have come into touch have compared their clocks after this long.
+const CLOCK_EXCHANGE: Duration = Duration::from_secs(5);
 /// How often a leader looks for missing pulls, and repeats its reports to the system shard.
 const REVIEW: Duration = Duration::from_millis(200);
 
@@ -78,6 +80,8 @@ struct Held {
     id: u64,
     pull: Pull,
     since: Mono,
+    /// Since when the asker's pulls have arrived without a long break.
+    contact_since: Mono,
     due_ms: Option<u64>,
     /// The applied index at which there was no news.
     checked: Option<u64>,
@@ -89,6 +93,8 @@ struct Held {
 #[derive(Default)]
 pub struct Feed {
     held: BTreeMap<Channel, Held>,
+    /// For each asker: its `Held::contact_since`, and when its last pull arrived.
+    contacts: BTreeMap<u32, (Mono, Mono)>,
     /// This leader's pulls, with their IDs and when to repeat them.
     asked: BTreeMap<Channel, (u64, Mono)>,
     /// Pages and reports of used keys, with their sizes.
@@ -112,6 +118,17 @@ pub fn is_site(handle: &ShardHandle) -> bool {
     handle.sites_version.load(Acquire) > 0 && !handle.is_restoring() && !handle.awaits_slots()
 }
 
+/// Tells the evaluator how far the site's time is confirmed, and lets it look for a step.
+pub fn review_time<R: Clone>(proposer: &mut Proposer<R>, cx: &mut Context<'_, R>) -> Step {
+    proposer.overlay.site_time = cx.handle().time.site_time(cx.now, cx.time_ms());
+    if proposer.overlay.may_have_provisional_ttls() {
+        let (env, monotonic_ms) = (cx.env(), cx.now.since(Mono(0)).as_millis() as u64);
+        proposer.build(cx, |builder, on| builder.review_clock(on, env, monotonic_ms))?;
+        proposer.drop_empty_entry();
+    }
+    Ok(())
+}
+
 impl Feed {
     pub fn reset(&mut self, handle: &ShardHandle) {
         (*self, *handle.site_status.lock()) = (Feed::default(), None);
@@ -123,7 +140,11 @@ impl Feed {
         match Envelope::decode(encoded.clone()) {
             Ok(Envelope { from, id, pull: Some(pull), due_ms, .. }) => {
                 let channel = (ShardId(from), pull.slots.start);
-                self.held.insert(channel, Held { id, pull, since: now, due_ms, checked: None, sent: (0, 0) });
+                let known = self.contacts.get(&from).filter(|(_, last)| now.since(*last) < CLOCK_EXCHANGE);
+                let contact_since = known.map_or(now, |(since, _)| *since);
+                self.contacts.insert(from, (contact_since, now));
+                let held = Held { id, pull, since: now, contact_since, due_ms, checked: None, sent: (0, 0) };
+                self.held.insert(channel, held);
             }
             Ok(page) if queued < INBOX_BYTES_MAX => self.inbox.push_back((page, encoded.len())),
             _ => {}
@@ -340,8 +361,10 @@ impl Held {
         if self.due_ms.take().is_some_and(|due| (env.proven_ms..env.now_ms).contains(&due)) {
             proposer.force_entry(cx);
         }
-        // The other sites are to get the corrected deadlines, and no time by which the wrong ones have passed.
-        if proposer.overlay.site_status().is_some_and(|status| status.is_retiming()) {
+        // The other sites are to get the corrected deadlines. A new contact may bring the true time.
+        let is_new_contact = cx.now.since(self.contact_since) < CLOCK_EXCHANGE;
+        let may_move = |status: Status| status.is_retiming() || is_new_contact && status.has_provisional_ttls();
+        if proposer.overlay.site_status().is_some_and(may_move) {
             self.checked = Some(cx.state.applied.index);
             return Ok(waited < HEARTBEAT);
         }

@@ -44,7 +44,6 @@ mod resharding;
 mod restore;
 mod rewind;
 mod role;
-mod site_clock;
 mod streams;
 mod sweeper;
 mod system;

@@ -87,8 +87,8 @@ impl Rewind {
         if is_swept {
             assert!(cx.wall.0 < env.now_ms, "a rewind takes the time back");
             if feed::is_site(cx.handle()) {
-                let step = (env.now_ms, cx.wall.0);
-                proposer.build(cx, |builder, on| builder.note_clock_step(on, env, step))?;
+                let to_ms = cx.wall.0;
+                proposer.build(cx, |builder, on| builder.note_rewind(on, env, to_ms))?;
                 proposer.seal_rewind(cx.wall, cx);
             } else {
                 proposer.propose_stamped(Batch::default(), Vec::new(), Stamp::Rewind(cx.wall), cx);

@@ -77,7 +77,8 @@ impl ShardTime {
         let lead_ms = now_ms.saturating_sub(known.earliest.wall(now).0);
         let since_ms = now_ms.saturating_sub(now.since(started).as_millis() as u64);
         let unconfirmed = (lead_ms > REWIND_ABOVE_MS).then_some(UnconfirmedTime { lead_ms, since_ms });
-        SiteTime { is_provisional: !known.is_exact || unconfirmed.is_some(), unconfirmed }
+        let is_disputed = self.is_disputed.load(Acquire);
+        SiteTime { is_provisional: !known.is_exact || unconfirmed.is_some(), is_disputed, unconfirmed }
     }
 
     pub(crate) fn set_known(&self, known: Option<(KnownTime, Mono)>) {

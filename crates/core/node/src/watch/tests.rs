@@ -423,6 +423,7 @@ fn streams_that_resume_one_after_another_are_gathered() {
         let start_revision = if is_close { 99 } else { 2 };
         let create = WatchCreateRequest { key: "idle".into(), start_revision, ..Default::default() };
         hub.request(id, WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) }, 100);
+        assert!(matches!((hub.next(id), hub.next(id)), (Next::Send(_), Next::Read)));
         hub.await_history(id);
         while let NextRead::After(after) = hub.next_read(now) {
             hub.caught_up(after, &news("", (after + 10).min(100)), &mut woken);

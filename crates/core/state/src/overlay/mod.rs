@@ -51,8 +51,6 @@ pub struct Overlay {
     pub locks: Locks,
     /// Set in a site. `clear` keeps it.
     pub site_time: crate::sites::SiteTime,
-    /// The same.
-    pub site_term: crate::sites::Term,
     /// Open savepoints, innermost last.
     savepoints: Vec<Savepoint>,
 }
@@ -166,8 +164,7 @@ impl Overlay {
     /// Drops all effects and cached metadata.
     pub fn clear(&mut self) {
         let empty = Overlay::with_hash_seed(self.effects.seed()).sharing(Arc::clone(&self.accesses));
-        let Overlay { locks, site_time, site_term, .. } = std::mem::replace(self, empty);
-        (self.locks, self.site_time, self.site_term) = (locks, site_time, site_term);
+        *self = Overlay { locks: std::mem::take(&mut self.locks), site_time: self.site_time, ..empty };
     }
 
     /// Whether no effect is outstanding.

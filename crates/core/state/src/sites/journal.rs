@@ -193,7 +193,6 @@ fn record_edit(ctx: &mut Ctx<'_>, edit: Edit, is_guarded: bool) -> Outcome<()> {
     let (now, site) = (ctx.env.now_ms, ctx.staging()?.site());
     if let Some(expired) = edit.expired.filter(|_| record.is_none() && site.progress.keeps_expired_keys()) {
         cells.lapse(ctx, &edit.name, expired)?;
-        provisional::note_expiry(ctx, &mut cells)?;
         return cells.save(ctx, None);
     }
     // During the backfill, a cell may lack the value that an increment builds on.

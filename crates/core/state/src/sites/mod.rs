@@ -42,7 +42,6 @@ mod visible;
 pub use digest::digest;
 pub use page::{Answer, KeyChange, MemberChange, Page, Pull, answer};
 pub use progress::{Cursor, Membership, Report, Slots};
-pub use provisional::Term;
 pub use records::KINDS;
 pub use relays::Ack;
 pub use status::{PeerStatus, Status};
@@ -123,17 +122,20 @@ impl ProposalBuilder {
         self.in_site(on, env, |ctx| page::note_rollback(ctx, pull))
     }
 
-    /// Logs a step of the shard's time, so that provisional TTLs follow it. A rewind must be in the same entry.
+    /// Lets provisional TTLs follow a forward step of the shard's time. To be called before anything is evaluated by that time.
     ///
     /// # Errors
     /// As `adopt_sites`.
-    pub fn note_clock_step(
-        &mut self,
-        on: &mut LeaderContext<'_>,
-        env: Env,
-        (from_ms, to_ms): (u64, u64),
-    ) -> Result<(), EngineError> {
-        self.in_site(on, env, |ctx| provisional::note_step(ctx, from_ms, to_ms))
+    pub fn review_clock(&mut self, on: &mut LeaderContext<'_>, env: Env, monotonic_ms: u64) -> Result<(), EngineError> {
+        self.in_site(on, env, |ctx| provisional::review(ctx, monotonic_ms))
+    }
+
+    /// Lets them follow a rewind, which must be in the same entry.
+    ///
+    /// # Errors
+    /// As `adopt_sites`.
+    pub fn note_rewind(&mut self, on: &mut LeaderContext<'_>, env: Env, to_ms: u64) -> Result<(), EngineError> {
+        self.in_site(on, env, |ctx| ctx.staging().map(|staging| provisional::log_step(staging, env.now_ms, to_ms)))
     }
 
     /// Does a site's background work on about `max` cells. Returns whether more is left.

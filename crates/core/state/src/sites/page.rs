@@ -289,7 +289,7 @@ pub fn answer(
     let complete = |link: &Link| if [0, link.cursor.seen.epoch].contains(&pull.epoch) { link.complete } else { 0 };
     let acked = progress.links_in(pull.slots).filter(|link| link.site == pull.site).map(complete).min();
     // A retiming may still move the deadlines that have passed.
-    let time_ms = if progress.retiming.is_some() { 0 } else { stamp_ms };
+    let time_ms = if progress.is_retiming() { 0 } else { stamp_ms };
     let report = Report { acked: acked.unwrap_or(0), time_ms, version: progress.membership.version };
     Ok(Answer::Page(Page {
         site: progress.membership.site,

@@ -4,7 +4,7 @@ use super::backfill;
 use super::branches::Branches;
 use super::evictions::EvictionShare;
 use super::horizon::Horizon;
-use super::provisional::Retiming;
+use super::provisional::{Episode, Measurement};
 use super::records::{NUMBERING_KEY, PROGRESS_KEY, epoch_key, lapsed_start};
 use super::relays::Relays;
 use crate::ctx::Ctx;
@@ -271,7 +271,7 @@ pub(super) struct Progress {
     #[prost(message, optional, tag = "10")]
     pub relisting: Option<Relisting>,
     #[prost(message, optional, tag = "11")]
-    pub retiming: Option<Retiming>,
+    pub episode: Option<Episode>,
 }
 
 pub(super) fn decode<M: Message + Default>(value: Option<Bytes>) -> Result<Option<M>, EngineError> {
@@ -293,7 +293,7 @@ impl Progress {
 
     /// Whether no background work on all cells is under way.
     pub fn is_at_rest(&self) -> bool {
-        self.flushes.is_empty() && self.backfill.is_none() && self.relisting.is_none() && self.retiming.is_none()
+        self.flushes.is_empty() && self.backfill.is_none() && self.relisting.is_none() && !self.is_retiming()
     }
 
     /// Whether the feed has every cell of these slots.
@@ -385,6 +385,7 @@ pub(crate) struct Site {
     pub(super) has_current_list: bool,
     pub(super) relays: Relays,
     pub(super) evictions: EvictionShare,
+    pub(super) measurement: Measurement,
 }
 
 /// What a savepoint restores.
@@ -410,6 +411,7 @@ impl Site {
             has_current_list: false,
             relays: Relays::default(),
             evictions: EvictionShare::default(),
+            measurement: Measurement::default(),
         })
     }
 
@@ -455,8 +457,7 @@ impl Staging<'_> {
     #[cold]
     fn load_site(&mut self, rng: &mut Rng) -> Result<(), EngineError> {
         if let Some(progress) = Progress::read(self.base)? {
-            let logged: Numbering = decode(self.base.get(&NUMBERING_KEY)?)?.unwrap_or_default();
-            self.overlay.site_term.resume(logged.last);
+            let logged = decode(self.base.get(&NUMBERING_KEY)?)?.unwrap_or_default();
             self.overlay.numbers.site = Some(Site::new(progress, logged, rng));
         }
         self.overlay.numbers.knows_site = true;
@@ -497,7 +498,6 @@ pub(super) fn adopt(ctx: &mut Ctx<'_>, membership: &Membership) -> Outcome<()> {
         let (membership, backfill) = (Membership { slots, ..Membership::default() }, Some(Backfill::default()));
         let progress = Progress { membership, backfill, last_slot: slots.end, ..Progress::default() };
         ctx.staging()?.overlay.numbers.site = Some(Site::new(progress, Numbering::default(), ctx.rng));
-        ctx.staging()?.overlay.site_term.resume(0);
     }
     let (synced_ms, staging) = (ctx.env.now_ms, ctx.staging()?);
     if membership.version > staging.site().progress.membership.version {

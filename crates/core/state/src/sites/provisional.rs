@@ -4,11 +4,11 @@
 //!   a write notes its TTL beside the head cell ─▶ the leader logs the clock's step ─▶ a sweep moves the noted deadlines ─▶ feed
 //! ```
 //!
-//! A leader has measured the TTLs of its own term, and moves those by the step. An older one may come from another clock. It moves back
-//! only as far as it must to have started before this term.
+//! While there are such TTLs, the leader logs its time every second. The next leader cannot tell the time without a leader from a step
+//! of the clock, and takes it for one. So the TTLs stand still while the site is down.
 //!
-//! Invariants: a step moves a deadline once, and never makes a TTL shorter than it was set. While a sweep is under way, no site deletes
-//! a key by this site's time.
+//! Invariants: a step moves a deadline once, and no TTL ends before it has run for its length. While a sweep is under way, no site
+//! deletes a key by this site's time.
 
 use super::cells::KeyCells;
 use super::progress::{Progress, Slots};
@@ -22,96 +22,82 @@ use crate::reply::Outcome;
 use crate::staging::Staging;
 use bytes::Bytes;
 use command::Command;
-use std::mem::take;
+
+/// A smaller gain on the monotonic clock is no step.
+const STEP_MS_MIN: u64 = 3_000;
+const LOGGED_TIME_INTERVAL_MS: u64 = 1_000;
 
 /// The note on a key whose deadline is a duration added to an unconfirmed time.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct ProvisionalTtl {
     /// The note holds while the key has this deadline.
     pub at_ms: u64,
-    /// A time that the same clock has shown: that of the write, or of the key's expiry.
-    pub seen_ms: u64,
     /// The number in the feed of the write, or of the last step that has moved it.
     pub number: u64,
 }
 
-/// A correction of the shard's time.
+/// A change of the shard's time.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
-pub(super) struct ClockStep {
+struct ClockStep {
     /// It applies to the TTLs below this number of the feed.
     #[prost(uint64, tag = "1")]
     number: u64,
-    /// Negative if the time went back.
-    #[prost(sint64, tag = "2")]
-    by_ms: i64,
-    /// The TTLs above this number are from the term that saw the step.
+    #[prost(uint64, tag = "2")]
+    from_ms: u64,
     #[prost(uint64, tag = "3")]
-    term_number: u64,
-    /// By the corrected time, that term had begun by then.
-    #[prost(uint64, tag = "4")]
-    term_began_ms: u64,
+    to_ms: u64,
 }
 
-/// The sweep that moves deadlines.
+/// Lasts from a site's first provisional TTL until a majority of clocks confirms its time, and all deadlines have moved.
 #[derive(Clone, PartialEq, prost::Message)]
-pub(super) struct Retiming {
-    #[prost(message, repeated, tag = "1")]
+pub(super) struct Episode {
+    /// Notes below this number of the feed are from earlier episodes.
+    #[prost(uint64, tag = "1")]
+    first_number: u64,
+    /// A recent time of the clock that the deadlines follow.
+    #[prost(uint64, tag = "2")]
+    time_ms: u64,
+    /// The steps of the sweep that is under way.
+    #[prost(message, repeated, tag = "3")]
     steps: Vec<ClockStep>,
-    /// The next head cell to visit.
-    #[prost(bytes = "bytes", tag = "2")]
+    /// The next head cell that it visits.
+    #[prost(bytes = "bytes", tag = "4")]
     next: Bytes,
 }
 
-/// What a site's leader has measured in its term. It outlasts refused proposals.
+/// A leader's state.
 #[derive(Debug, Default)]
-pub struct Term {
-    /// The feed's last number before it.
-    number: Option<u64>,
-    /// The time of its first sweep or step.
-    began_ms: Option<u64>,
-    has_provisional_ttls: bool,
-    /// The steps that it has proposed.
-    steps: Vec<ClockStep>,
-    /// The sum of the forward steps that were refused, in milliseconds.
-    unlogged_ms: i64,
+pub(super) struct Measurement {
+    /// The monotonic clock and the shard's time at the last review, in milliseconds.
+    reading: Option<(u64, u64)>,
     /// The current command's TTLs, and those of the keys that it may rename or copy.
     candidates: Vec<ProvisionalTtl>,
 }
 
-impl Term {
-    /// The leader goes on from applied state, whose feed ends at `last`.
-    pub(super) fn resume(&mut self, last: u64) {
-        self.number.get_or_insert(last);
-        for refused in self.steps.drain(..).filter(|step| step.number > last) {
-            // A rewind is refused together with its step.
-            self.began_ms = self.began_ms.map(|ms| ms.saturating_add_signed(-refused.by_ms.min(0)));
-            self.unlogged_ms += refused.by_ms.max(0);
-        }
+impl Progress {
+    /// Whether deadlines are being moved.
+    pub fn is_retiming(&self) -> bool {
+        self.episode.as_ref().is_some_and(|episode| !episode.steps.is_empty())
     }
 }
 
 impl Overlay {
-    /// Whether a step of the time may have been refused. [`ProposalBuilder::note_clock_step`](crate::ProposalBuilder) logs it again.
+    /// Whether a site's leader has to call [`review_clock`](crate::ProposalBuilder::review_clock) whenever the time has changed.
     #[must_use]
-    pub fn may_lack_clock_step(&self) -> bool {
-        self.site_term.unlogged_ms > 0 || !self.numbers.knows_site && !self.site_term.steps.is_empty()
+    pub fn may_have_provisional_ttls(&self) -> bool {
+        !self.numbers.knows_site || self.numbers.site.as_ref().is_some_and(|site| site.progress.episode.is_some())
     }
 }
 
 impl ProvisionalTtl {
     fn after(self, step: &ClockStep) -> ProvisionalTtl {
-        let by_ms = match self.number {
-            number if number >= step.number => 0,
-            // It stays expired. Another write of its deadline could only hit a new key of that name.
-            _ if step.by_ms > 0 && self.seen_ms > self.at_ms => 0,
-            number if number > step.term_number => step.by_ms,
-            _ => (step.term_began_ms as i64).saturating_sub_unsigned(self.seen_ms).min(0),
-        };
-        let moved = |ms: u64| ms.saturating_add_signed(by_ms).clamp(1, i64::MAX as u64);
-        match by_ms {
-            0 => self,
-            _ => ProvisionalTtl { at_ms: moved(self.at_ms), seen_ms: moved(self.seen_ms), number: step.number },
+        // It stays expired. Another write of its deadline could only hit a new key of that name.
+        let has_run_out = self.at_ms < step.from_ms && step.from_ms < step.to_ms;
+        if self.number >= step.number || has_run_out {
+            return self;
         }
+        let at_ms = self.at_ms.saturating_add(step.to_ms).saturating_sub(step.from_ms);
+        ProvisionalTtl { at_ms: at_ms.clamp(1, i64::MAX as u64), number: step.number }
     }
 }
 
@@ -119,28 +105,23 @@ impl ProvisionalTtl {
 #[inline]
 pub(crate) fn note_ttl(ctx: &mut Ctx<'_>, at_ms: u64) -> Outcome<()> {
     if ctx.journal.is_recording() && ctx.staging()?.overlay.site_time.is_provisional {
-        let (seen_ms, number) = (ctx.env.now_ms, ctx.staging()?.site().numbering.last + 1);
-        term(ctx)?.candidates.push(ProvisionalTtl { at_ms, seen_ms, number });
+        let site = ctx.staging()?.site();
+        site.measurement.candidates.push(ProvisionalTtl { at_ms, number: site.numbering.last + 1 });
     }
     Ok(())
 }
 
-fn term<'c>(ctx: &'c mut Ctx<'_>) -> Outcome<&'c mut Term> {
-    Ok(&mut ctx.staging()?.overlay.site_term)
-}
-
 /// Corrects the keys of a command ahead of the sweep, and remembers their TTLs.
 pub(super) fn begin_command(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome<()> {
-    let staging = ctx.staging()?;
-    staging.overlay.site_term.candidates.clear();
-    if !staging.overlay.site_time.is_provisional && staging.site().progress.retiming.is_none() {
-        return Ok(());
-    }
+    let site = ctx.staging()?.site();
+    site.measurement.candidates.clear();
+    let Some(first_number) = site.progress.episode.as_ref().map(|episode| episode.first_number) else { return Ok(()) };
     for key in cmd.spec.key_uses(&cmd.args).unwrap_or_default() {
         let name = ctx.name(&cmd.args[key.position])?;
         let mut cells = KeyCells::of_key(ctx, &name)?;
         let has_moved = retime(ctx, &mut cells)?;
-        term(ctx)?.candidates.extend(cells.provisional_ttl());
+        let ttl = cells.provisional_ttl().filter(|ttl| ttl.number >= first_number);
+        ctx.staging()?.site().measurement.candidates.extend(ttl);
         if has_moved {
             cells.save(ctx, None)?;
         }
@@ -150,61 +131,66 @@ pub(super) fn begin_command(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome<()> {
 
 /// Notes the deadline that the current command has given a key, if it is provisional. A retention rule's limit is a TTL too.
 pub(super) fn mark(ctx: &mut Ctx<'_>, cells: &mut KeyCells, head: Head) -> Outcome<()> {
-    let Some(at_ms) = head.expire_ms else { return Ok(()) };
-    if head.cap.is_some_and(|cap| ctx.env.now_ms.saturating_add(cap.max_age_ms.get()) == at_ms) {
+    let (Some(at_ms), time_ms) = (head.expire_ms, ctx.env.now_ms) else { return Ok(()) };
+    if head.cap.is_some_and(|cap| time_ms.saturating_add(cap.max_age_ms.get()) == at_ms) {
         note_ttl(ctx, at_ms)?;
     }
-    let Some(ttl) = term(ctx)?.candidates.iter().rfind(|ttl| ttl.at_ms == at_ms).copied() else { return Ok(()) };
-    let site = ctx.staging()?.site();
-    if site.progress.has_current_format() {
-        cells.set_provisional_ttl(ProvisionalTtl { number: ttl.number.min(site.numbering.last), ..ttl });
-        term(ctx)?.has_provisional_ttls = true;
+    let staging = ctx.staging()?;
+    let site = staging.site();
+    let ttl = site.measurement.candidates.iter().rfind(|ttl| ttl.at_ms == at_ms);
+    let Some(ttl) = ttl.filter(|_| site.progress.has_current_format()) else { return Ok(()) };
+    let number = ttl.number.min(site.numbering.last);
+    cells.set_provisional_ttl(ProvisionalTtl { at_ms, number });
+    if site.progress.episode.is_none() {
+        site.measurement.reading = None;
+        let episode = Episode { first_number: number, time_ms, ..Episode::default() };
+        staging.change_progress(|progress| progress.episode = Some(episode));
     }
     Ok(())
 }
 
-/// Notes that a TTL which this leader has measured has run out, so that no later leader revives the key.
-pub(super) fn note_expiry(ctx: &mut Ctx<'_>, cells: &mut KeyCells) -> Outcome<()> {
-    let Some(ttl) = cells.provisional_ttl() else { return Ok(()) };
-    if Some(ttl.number) > term(ctx)?.number && ctx.staging()?.site().progress.retiming.is_none() {
-        cells.set_provisional_ttl(ProvisionalTtl { seen_ms: ttl.at_ms.saturating_add(1), ..ttl });
+/// Compares the shard's time with the monotonic clock, and logs a forward step, the time, or the end of the episode.
+pub(super) fn review(ctx: &mut Ctx<'_>, monotonic_ms: u64) -> Outcome<()> {
+    let (now_ms, staging) = (ctx.env.now_ms, ctx.staging()?);
+    let may_step = staging.overlay.site_time.is_provisional || staging.overlay.site_time.is_disputed;
+    let site = staging.site();
+    let Some(logged_ms) = site.progress.episode.as_ref().map(|episode| episode.time_ms) else { return Ok(()) };
+    let last = site.measurement.reading.replace((monotonic_ms, now_ms));
+    let expected_ms = last.map_or(logged_ms, |(at, time_ms)| time_ms + monotonic_ms.saturating_sub(at));
+    if now_ms >= expected_ms + STEP_MS_MIN {
+        log_step(staging, expected_ms, now_ms);
+    } else if !may_step && !site.progress.is_retiming() {
+        staging.change_progress(|progress| progress.episode = None);
+    } else if now_ms >= logged_ms + LOGGED_TIME_INTERVAL_MS {
+        change_episode(staging, |episode| episode.time_ms = now_ms);
     }
     Ok(())
 }
 
-/// Logs that the shard's time has changed from `from_ms` to `to_ms`, after any step that was refused.
-pub(super) fn note_step(ctx: &mut Ctx<'_>, from_ms: u64, to_ms: u64) -> Outcome<()> {
-    let (by_ms, refused_ms) = ((to_ms as i64).saturating_sub_unsigned(from_ms), take(&mut term(ctx)?.unlogged_ms));
-    let began_ms = *term(ctx)?.began_ms.get_or_insert(from_ms);
-    log_step(ctx.staging()?, refused_ms, began_ms);
-    log_step(ctx.staging()?, by_ms, began_ms.saturating_add_signed(by_ms));
-    Ok(())
-}
-
-/// Starts the sweep, if the step can move a deadline.
-fn log_step(staging: &mut Staging<'_>, by_ms: i64, term_began_ms: u64) {
-    let term = &mut staging.overlay.site_term;
-    term.began_ms = Some(term_began_ms);
-    let (term_number, may_move) = (term.number.unwrap_or(0), by_ms < 0 || by_ms > 0 && term.has_provisional_ttls);
-    if may_move && staging.site().progress.has_current_format() {
-        let step = ClockStep { number: staging.site().next_dot().number, by_ms, term_number, term_began_ms };
-        staging.overlay.site_term.steps.push(step);
-        staging.change_progress(|progress| {
-            let retiming = progress.retiming.get_or_insert_default();
-            retiming.steps.push(step);
-            retiming.next = Bytes::from_static(&[Kind::HeadCell as u8]);
+/// Starts the sweep, if there are provisional TTLs.
+pub(super) fn log_step(staging: &mut Staging<'_>, from_ms: u64, to_ms: u64) {
+    let site = staging.site();
+    if site.progress.episode.is_some() {
+        let step = ClockStep { number: site.next_dot().number, from_ms, to_ms };
+        site.measurement.reading.iter_mut().for_each(|(_, time_ms)| *time_ms = to_ms);
+        change_episode(staging, |episode| {
+            episode.steps.push(step);
+            (episode.time_ms, episode.next) = (to_ms, Bytes::from_static(&[Kind::HeadCell as u8]));
         });
     }
 }
 
+fn change_episode(staging: &mut Staging<'_>, change: impl FnOnce(&mut Episode)) {
+    staging.change_progress(|progress| change(progress.episode.as_mut().expect("the site has provisional TTLs")));
+}
+
 /// Visits about `max` keys. Returns whether a sweep was under way.
 pub(super) fn sweep(ctx: &mut Ctx<'_>, max: usize) -> Outcome<bool> {
-    let (now_ms, term) = (ctx.env.now_ms, term(ctx)?);
-    term.began_ms.get_or_insert(now_ms);
-    term.candidates.clear();
-    let progress = ctx.staging()?.site().progress.clone();
-    let Some(retiming) = &progress.retiming else { return Ok(false) };
-    let mut scanned = records::scan(ctx, &retiming.next, &[Kind::HeadCell as u8 + 1], max)?;
+    let site = ctx.staging()?.site();
+    site.measurement.candidates.clear();
+    let progress = site.progress.clone();
+    let Some(episode) = progress.episode.as_ref().filter(|_| progress.is_retiming()) else { return Ok(false) };
+    let mut scanned = records::scan(ctx, &episode.next, &[Kind::HeadCell as u8 + 1], max)?;
     let full = ctx.effects_bytes() + STEP_BYTES;
     for (key, _) in scanned.records {
         if ctx.effects_bytes() > full {
@@ -216,8 +202,10 @@ pub(super) fn sweep(ctx: &mut Ctx<'_>, max: usize) -> Outcome<bool> {
             cells.save(ctx, None)?;
         }
     }
-    let rest = scanned.next.map(|next| Retiming { next, steps: retiming.steps.clone() });
-    ctx.staging()?.change_progress(|progress| progress.retiming = rest);
+    change_episode(ctx.staging()?, |episode| match scanned.next {
+        Some(next) => episode.next = next,
+        None => episode.steps.clear(),
+    });
     Ok(true)
 }
 
@@ -238,9 +226,9 @@ pub(super) fn retime(ctx: &mut Ctx<'_>, cells: &mut KeyCells) -> Outcome<bool> {
 }
 
 fn corrected(progress: &Progress, cells: &KeyCells) -> Option<ProvisionalTtl> {
-    let (steps, old) = (&progress.retiming.as_ref()?.steps, cells.provisional_ttl()?);
+    let (episode, old) = (progress.episode.as_ref()?, cells.provisional_ttl()?);
     // The numbers of absorbed cells are from another feed.
     let slot = cells.place.slot().into();
-    let is_own = progress.lists(Slots { start: slot, end: slot });
-    Some(steps.iter().fold(old, ProvisionalTtl::after)).filter(|new| is_own && *new != old)
+    let is_own = old.number >= episode.first_number && progress.lists(Slots { start: slot, end: slot });
+    Some(episode.steps.iter().fold(old, ProvisionalTtl::after)).filter(|new| is_own && *new != old)
 }

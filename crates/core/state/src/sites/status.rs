@@ -45,7 +45,13 @@ impl Status {
     /// Whether it is moving deadlines after a step of its time.
     #[must_use]
     pub fn is_retiming(&self) -> bool {
-        self.progress.retiming.is_some()
+        self.progress.is_retiming()
+    }
+
+    /// Whether it has TTLs that a step of its time would move.
+    #[must_use]
+    pub fn has_provisional_ttls(&self) -> bool {
+        self.progress.episode.is_some()
     }
 
     /// Whether it writes on branches.
@@ -163,7 +169,7 @@ impl Overlay {
         let Some(site) = &self.numbers.site else { return now_ms };
         // Until the other sites have read its feed, a deadline may be a stale one that has met a new key of the same name.
         // During a retiming it may still move.
-        if site.progress.branches.tentative_after().is_some() || site.progress.retiming.is_some() {
+        if site.progress.branches.tentative_after().is_some() || site.progress.is_retiming() {
             return 0;
         }
         now_ms.min(site.progress.reported(|report| report.time_ms))

@@ -19,6 +19,8 @@ const UNCONFIRMED_DATE: &str = "TRYAGAIN this deadline has passed only by a cloc
 pub struct SiteTime {
     /// The time may be wrong, either way.
     pub is_provisional: bool,
+    /// No majority of clocks confirms it at present.
+    pub is_disputed: bool,
     /// Set while it may be far ahead.
     pub unconfirmed: Option<UnconfirmedTime>,
 }
@@ -56,7 +58,9 @@ impl UnconfirmedTime {
 
     /// Fails if a command would read or change a key that may still be alive.
     pub(super) fn check_sources(self, ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome<()> {
-        let is_read = |key: &KeyUse| key.flags.iter().any(|flag| matches!(flag, KeyFlag::Ro | KeyFlag::Rw));
+        let is_conditional = cmd.check_merges(false).is_err();
+        let is_read =
+            |key: &KeyUse| is_conditional || key.flags.iter().any(|flag| matches!(flag, KeyFlag::Ro | KeyFlag::Rw));
         cmd.spec.key_uses(&cmd.args).unwrap_or_default().into_iter().filter(is_read).try_for_each(|key| {
             let name = ctx.name(&cmd.args[key.position])?;
             self.check_key(ctx, &name)

@@ -11,20 +11,37 @@ fn reboot(sites: &mut Sites, error_ms: i64) {
     let unconfirmed = u64::try_from(error_ms).ok().map(|lead_ms| UnconfirmedTime { lead_ms, since_ms: now_ms });
     sites.0[US].failover();
     sites.0[US].env.now_ms = now_ms;
-    sites.0[US].lead(|_, on, _| on.overlay.site_time = SiteTime { is_provisional: true, unconfirmed });
-    sites.0[US].lead(|b, on, env| b.sweep_cells(on, env, 0)).unwrap();
+    sites.0[US]
+        .lead(|_, on, _| on.overlay.site_time = SiteTime { is_provisional: true, is_disputed: true, unconfirmed });
+    review(sites);
+}
+
+/// The right clock of another site serves as the monotonic one.
+fn review(sites: &mut Sites) {
+    let monotonic_ms = sites.0[EU].env.now_ms;
+    sites.0[US].lead(|b, on, env| b.review_clock(on, env, monotonic_ms)).unwrap();
+}
+
+fn run_for(sites: &mut Sites, ms: u64) {
+    review(sites);
+    sites.wait(ms);
+    review(sites);
+    sites.exchange(&[US]);
 }
 
 /// Steps the clock of the rebooted site to this error.
 fn step(sites: &mut Sites, error_ms: i64) {
-    let step = (sites.0[US].env.now_ms, sites.0[EU].env.now_ms.saturating_add_signed(error_ms));
-    sites.0[US].lead(|b, on, env| b.note_clock_step(on, env, step)).unwrap();
-    sites.0[US].env.now_ms = step.1;
+    let to_ms = sites.0[EU].env.now_ms.saturating_add_signed(error_ms);
+    if to_ms < sites.0[US].env.now_ms {
+        sites.0[US].lead(|b, on, env| b.note_rewind(on, env, to_ms)).unwrap();
+    }
+    sites.0[US].env.now_ms = to_ms;
+    review(sites);
 }
 
 fn correct(sites: &mut Sites) {
-    step(sites, 0);
     sites.0[US].lead(|_, on, _| (on.overlay.site_time = SiteTime::default(), on.overlay.confirm_site_list()));
+    step(sites, 0);
 }
 
 fn assert_ttl(sites: &mut Sites, key: &str, seconds: i64) {
@@ -55,7 +72,9 @@ fn a_site_with_an_unconfirmed_clock_replaces_no_live_key() {
         reboot(&mut sites, 2 * HOUR_MS);
         sites.run(US, "SET lasting v");
         sites.run(US, "SET window 7 EX 1");
+        review(&mut sites);
         sites.wait(3_000);
+        review(&mut sites);
         sites.exchange(if is_swept { &[US] } else { &[] });
 
         let refusal = sites.run(US, write);
@@ -98,8 +117,7 @@ fn ttls_keep_their_remaining_time_when_the_clock_is_corrected() {
             assert!(!matches!(sites.run(US, line), Reply::Error(_)), "{line}");
         }
         sites.run(US, &format!("SET dated v PXAT {}", sites.0[EU].env.now_ms + 90_000_000));
-        sites.wait(100_000);
-        sites.exchange(&[US]);
+        run_for(&mut sites, 100_000);
         steps[1..].iter().for_each(|error_ms| step(&mut sites, *error_ms));
         correct(&mut sites);
         assert_eq!(sites.run(US, "HSET expire c 3"), Reply::Integer(1), "a write does not wait for the sweep");
@@ -125,7 +143,7 @@ fn a_retention_rule_follows_the_corrected_clock() {
     correct(&mut sites);
     sites.converge();
     assert_ttl(&mut sites, "capped", 600);
-    sites.set_retention(US, 2, None);
+    ALL.into_iter().for_each(|site| sites.set_retention(site, 2, None));
     sites.converge();
     assert_ttl(&mut sites, "capped", -1);
 }
@@ -148,22 +166,32 @@ fn no_site_deletes_a_key_before_the_sweep_has_moved_its_deadline() {
 }
 
 #[test]
-fn a_ttl_from_before_another_reboot_starts_again_at_that_reboot() {
-    let mut sites = Sites::new();
-    reboot(&mut sites, 0);
-    sites.run(US, "SET right v EX 600");
-    reboot(&mut sites, 2 * HOUR_MS);
-    sites.run(US, "SET ahead v EX 600");
-    sites.run(US, "SET brief v EX 10");
-    sites.wait(100_000);
-    sites.exchange(&[US]);
-    reboot(&mut sites, 9 * HOUR_MS);
-    sites.wait(5_000);
-    correct(&mut sites);
-    sites.converge();
-    assert_ttl(&mut sites, "right", 495);
-    assert_ttl(&mut sites, "ahead", 595);
-    assert_ttl(&mut sites, "brief", -2);
+fn ttls_stand_still_during_another_reboot() {
+    for errors in [[0, 2, 9], [-2, -2, 0], [-2, -2, -2], [2, 2, 2]] {
+        let [first, second, third] = errors.map(|hours| hours * HOUR_MS);
+        let mut sites = Sites::new();
+        reboot(&mut sites, first);
+        sites.run(US, "SET first v EX 600");
+        reboot(&mut sites, second);
+        sites.run(US, "SET second v EX 600");
+        sites.run(US, "SET brief v EX 10");
+        run_for(&mut sites, 100_000);
+        sites.wait(50_000);
+        reboot(&mut sites, third);
+        run_for(&mut sites, 5_000);
+        correct(&mut sites);
+        sites.converge();
+        [("first", 495), ("second", 495), ("brief", -2)]
+            .into_iter()
+            .for_each(|(k, ttl)| assert_ttl(&mut sites, k, ttl));
+
+        review(&mut sites);
+        reboot(&mut sites, 2 * HOUR_MS);
+        sites.run(US, "SET later v EX 600");
+        correct(&mut sites);
+        sites.converge();
+        assert_ttl(&mut sites, "first", 495);
+    }
 }
 
 #[test]
@@ -190,11 +218,8 @@ fn a_refused_step_is_logged_again_and_scripts_read_the_corrected_keys() {
     sites.run(US, "SET count 41 EX 600");
     sites.0[US].settle();
     correct(&mut sites);
-    let term = sites.0[US].lead(|_, on, _| std::mem::take(&mut on.overlay.site_term));
     sites.0[US].lose();
-    sites.0[US].lead(|_, on, _| on.overlay.site_term = term);
-    assert!(sites.0[US].lead(|_, on, _| on.overlay.may_lack_clock_step()));
-    correct(&mut sites);
+    review(&mut sites);
     sites.run(US, "EVAL \"return redis.call('SET', 'copy', redis.call('GET', 'count') or 0)\" 0");
     sites.converge();
     assert_eq!(sites.run(EU, "GET copy"), Reply::bulk(b"41"));

@@ -18,7 +18,6 @@ use super::resharding::{self, Resharding, SplitConfig};
 use super::restore::Restore;
 use super::rewind::Rewind;
 use super::role::Follower;
-use super::site_clock::SiteClock;
 use super::sweeper::Sweeper;
 use super::transactions::{Progress, QUIET, Transactions};
 use super::wait_reason::{WaitReason, WaitReasons};
@@ -81,7 +80,6 @@ pub struct Leader<R> {
     pub cuts: HeldCuts,
     restore: Restore,
     rewind: Rewind,
-    site_clock: SiteClock,
     long_read: LongRead<R>,
 }
 
@@ -102,7 +100,6 @@ impl<R: Clone> Leader<R> {
             cuts: HeldCuts::default(),
             restore: Restore::default(),
             rewind: Rewind::default(),
-            site_clock: SiteClock::default(),
             long_read: LongRead::default(),
         }
     }
@@ -185,10 +182,10 @@ impl<R: Clone> Leader<R> {
     /// Runs before a site evaluates or sweeps anything by the round's time.
     #[inline]
     fn review_time(&mut self, cx: &mut Context<'_, R>) -> Step {
-        if feed::is_site(cx.handle()) && self.evaluates(cx.state) && self.site_clock.review(&mut self.proposer, cx)? {
-            self.sweeper.repeat();
+        match feed::is_site(cx.handle()) && self.evaluates(cx.state) {
+            true => feed::review_time(&mut self.proposer, cx),
+            false => Ok(()),
         }
-        Ok(())
     }
 
     /// Proposals of `epoch` were refused. `again` has those of their tasks that get another attempt.

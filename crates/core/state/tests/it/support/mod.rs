@@ -260,7 +260,6 @@ impl Shard {
     pub fn failover(&mut self) {
         self.settle();
         self.overlay.clear();
-        self.overlay.site_term = Default::default();
         self.watches.clear();
         self.directory.load(&self.base).unwrap();
     }
