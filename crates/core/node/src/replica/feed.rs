@@ -120,10 +120,10 @@ pub fn is_site(handle: &ShardHandle) -> bool {
 
 /// Tells the evaluator how far the site's time is confirmed, and lets it look for a step.
 pub fn review_time<R: Clone>(proposer: &mut Proposer<R>, cx: &mut Context<'_, R>) -> Step {
-    proposer.overlay.site_time = cx.handle().time.site_time(cx.now, cx.time_ms());
+    proposer.overlay.site_time = cx.handle().time.site_time(proposer.term, cx.now, cx.time_ms());
     if proposer.overlay.may_have_provisional_ttls() {
-        let (env, monotonic_ms) = (cx.env(), cx.now.since(Mono(0)).as_millis() as u64);
-        proposer.build(cx, |builder, on| builder.review_clock(on, env, monotonic_ms))?;
+        let env = cx.env();
+        proposer.build(cx, |builder, on| builder.review_clock(on, env))?;
         proposer.drop_empty_entry();
     }
     Ok(())

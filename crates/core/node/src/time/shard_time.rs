@@ -71,14 +71,15 @@ impl ShardTime {
             && (!self.is_disputed.load(Acquire) || is_site && self.is_checked() && is_possible())
     }
 
-    /// How far a site can rely on its time, which is `now_ms`.
-    pub(crate) fn site_time(&self, now: Mono, now_ms: u64) -> SiteTime {
-        let Some((known, started)) = *self.known.lock() else { return SiteTime::default() };
+    /// How far the leader of a site can rely on its time, which is `now_ms`.
+    pub(crate) fn site_time(&self, term: u64, now: Mono, now_ms: u64) -> SiteTime {
+        let (monotonic_ms, is_disputed) = (now.since(Mono(0)).as_millis() as u64, self.is_disputed.load(Acquire));
+        let trusted = SiteTime { term, monotonic_ms, is_disputed, ..SiteTime::default() };
+        let Some((known, started)) = *self.known.lock() else { return trusted };
         let lead_ms = now_ms.saturating_sub(known.earliest.wall(now).0);
         let since_ms = now_ms.saturating_sub(now.since(started).as_millis() as u64);
         let unconfirmed = (lead_ms > REWIND_ABOVE_MS).then_some(UnconfirmedTime { lead_ms, since_ms });
-        let is_disputed = self.is_disputed.load(Acquire);
-        SiteTime { is_provisional: !known.is_exact || unconfirmed.is_some(), is_disputed, unconfirmed }
+        SiteTime { is_provisional: !known.is_exact || unconfirmed.is_some(), unconfirmed, ..trusted }
     }
 
     pub(crate) fn set_known(&self, known: Option<(KnownTime, Mono)>) {

@@ -126,8 +126,8 @@ impl ProposalBuilder {
     ///
     /// # Errors
     /// As `adopt_sites`.
-    pub fn review_clock(&mut self, on: &mut LeaderContext<'_>, env: Env, monotonic_ms: u64) -> Result<(), EngineError> {
-        self.in_site(on, env, |ctx| provisional::review(ctx, monotonic_ms))
+    pub fn review_clock(&mut self, on: &mut LeaderContext<'_>, env: Env) -> Result<(), EngineError> {
+        self.in_site(on, env, |ctx| ctx.staging().map(|staging| provisional::review(staging, env.now_ms)))
     }
 
     /// Lets them follow a rewind, which must be in the same entry.

@@ -4,7 +4,7 @@ use super::backfill;
 use super::branches::Branches;
 use super::evictions::EvictionShare;
 use super::horizon::Horizon;
-use super::provisional::{Episode, Measurement};
+use super::provisional::{Episode, ProvisionalTtl};
 use super::records::{NUMBERING_KEY, PROGRESS_KEY, epoch_key, lapsed_start};
 use super::relays::Relays;
 use crate::ctx::Ctx;
@@ -385,7 +385,8 @@ pub(crate) struct Site {
     pub(super) has_current_list: bool,
     pub(super) relays: Relays,
     pub(super) evictions: EvictionShare,
-    pub(super) measurement: Measurement,
+    /// Those of the current command, and of the keys that it may rename or copy.
+    pub(super) provisional_ttls: Vec<ProvisionalTtl>,
 }
 
 /// What a savepoint restores.
@@ -411,7 +412,7 @@ impl Site {
             has_current_list: false,
             relays: Relays::default(),
             evictions: EvictionShare::default(),
-            measurement: Measurement::default(),
+            provisional_ttls: Vec::new(),
         })
     }
 

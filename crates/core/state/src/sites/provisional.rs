@@ -4,17 +4,17 @@
 //!   a write notes its TTL beside the head cell ─▶ the leader logs the clock's step ─▶ a sweep moves the noted deadlines ─▶ feed
 //! ```
 //!
-//! While there are such TTLs, the leader logs its time every second. The next leader cannot tell the time without a leader from a step
-//! of the clock, and takes it for one. So the TTLs stand still while the site is down.
+//! While there are such TTLs, the leader logs its time every second. A *gap* between that and the next leader's time is an outage or a
+//! step. It counts as an outage, unless a rewind follows, which may only undo it.
 //!
-//! Invariants: a step moves a deadline once, and no TTL ends before it has run for its length. While a sweep is under way, no site
+//! Invariants: a step moves a deadline once, and a rewind shortens no TTL. While a sweep is under way, no site
 //! deletes a key by this site's time.
 
 use super::cells::KeyCells;
 use super::progress::{Progress, Slots};
 use super::records::{self, Place};
 use super::sweep::STEP_BYTES;
-use super::{lapsed, visible};
+use super::{SiteTime, lapsed, visible};
 use crate::ctx::Ctx;
 use crate::overlay::Overlay;
 use crate::records::{Head, Kind};
@@ -25,15 +25,17 @@ use command::Command;
 
 /// A smaller gain on the monotonic clock is no step.
 const STEP_MS_MIN: u64 = 3_000;
-const LOGGED_TIME_INTERVAL_MS: u64 = 1_000;
+const READING_INTERVAL_MS: u64 = 1_000;
 
 /// The note on a key whose deadline is a duration added to an unconfirmed time.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct ProvisionalTtl {
     /// The note holds while the key has this deadline.
     pub at_ms: u64,
-    /// The number in the feed of the write, or of the last step that has moved it.
-    pub number: u64,
+    /// The number of the write in the feed.
+    pub written: u64,
+    /// That of the last step that has moved it, or else of the write.
+    pub moved: u64,
 }
 
 /// A change of the shard's time.
@@ -54,24 +56,35 @@ pub(super) struct Episode {
     /// Notes below this number of the feed are from earlier episodes.
     #[prost(uint64, tag = "1")]
     first_number: u64,
-    /// A recent time of the clock that the deadlines follow.
-    #[prost(uint64, tag = "2")]
-    time_ms: u64,
+    /// A recent one, by the time that the deadlines follow.
+    #[prost(message, required, tag = "2")]
+    reading: Reading,
     /// The steps of the sweep that is under way.
     #[prost(message, repeated, tag = "3")]
     steps: Vec<ClockStep>,
     /// The next head cell that it visits.
     #[prost(bytes = "bytes", tag = "4")]
     next: Bytes,
+    #[prost(message, repeated, tag = "5")]
+    gaps: Vec<ClockStep>,
 }
 
-/// A leader's state.
-#[derive(Debug, Default)]
-pub(super) struct Measurement {
-    /// The monotonic clock and the shard's time at the last review, in milliseconds.
-    reading: Option<(u64, u64)>,
-    /// The current command's TTLs, and those of the keys that it may rename or copy.
-    candidates: Vec<ProvisionalTtl>,
+/// A leader's clocks at one moment.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+struct Reading {
+    #[prost(uint64, tag = "1")]
+    term: u64,
+    #[prost(uint64, tag = "2")]
+    monotonic_ms: u64,
+    #[prost(uint64, tag = "3")]
+    time_ms: u64,
+}
+
+impl Reading {
+    fn of(staging: &Staging<'_>, time_ms: u64) -> Reading {
+        let SiteTime { term, monotonic_ms, .. } = staging.overlay.site_time;
+        Reading { term, monotonic_ms, time_ms }
+    }
 }
 
 impl Progress {
@@ -90,14 +103,20 @@ impl Overlay {
 }
 
 impl ProvisionalTtl {
-    fn after(self, step: &ClockStep) -> ProvisionalTtl {
-        // It stays expired. Another write of its deadline could only hit a new key of that name.
-        let has_run_out = self.at_ms < step.from_ms && step.from_ms < step.to_ms;
-        if self.number >= step.number || has_run_out {
-            return self;
-        }
-        let at_ms = self.at_ms.saturating_add(step.to_ms).saturating_sub(step.from_ms);
-        ProvisionalTtl { at_ms: at_ms.clamp(1, i64::MAX as u64), number: step.number }
+    fn after(self, step: &ClockStep, gaps: &[ClockStep]) -> ProvisionalTtl {
+        let at_ms = if self.moved >= step.number {
+            self.at_ms
+        } else if step.to_ms < step.from_ms {
+            let gaps = gaps.iter().filter(|gap| (self.written..step.number).contains(&gap.number));
+            let undone_ms: u64 = gaps.map(|gap| gap.to_ms - gap.from_ms).sum();
+            self.at_ms.saturating_sub((step.from_ms - step.to_ms).saturating_sub(undone_ms)).max(1)
+        } else if self.at_ms < step.from_ms {
+            // It stays expired. Another write of its deadline could only hit a new key of that name.
+            self.at_ms
+        } else {
+            self.at_ms.saturating_add(step.to_ms - step.from_ms).min(i64::MAX as u64)
+        };
+        if at_ms == self.at_ms { self } else { ProvisionalTtl { at_ms, moved: step.number, ..self } }
     }
 }
 
@@ -106,7 +125,8 @@ impl ProvisionalTtl {
 pub(crate) fn note_ttl(ctx: &mut Ctx<'_>, at_ms: u64) -> Outcome<()> {
     if ctx.journal.is_recording() && ctx.staging()?.overlay.site_time.is_provisional {
         let site = ctx.staging()?.site();
-        site.measurement.candidates.push(ProvisionalTtl { at_ms, number: site.numbering.last + 1 });
+        let next = site.numbering.last + 1;
+        site.provisional_ttls.push(ProvisionalTtl { at_ms, written: next, moved: next });
     }
     Ok(())
 }
@@ -114,14 +134,14 @@ pub(crate) fn note_ttl(ctx: &mut Ctx<'_>, at_ms: u64) -> Outcome<()> {
 /// Corrects the keys of a command ahead of the sweep, and remembers their TTLs.
 pub(super) fn begin_command(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome<()> {
     let site = ctx.staging()?.site();
-    site.measurement.candidates.clear();
+    site.provisional_ttls.clear();
     let Some(first_number) = site.progress.episode.as_ref().map(|episode| episode.first_number) else { return Ok(()) };
     for key in cmd.spec.key_uses(&cmd.args).unwrap_or_default() {
         let name = ctx.name(&cmd.args[key.position])?;
         let mut cells = KeyCells::of_key(ctx, &name)?;
         let has_moved = retime(ctx, &mut cells)?;
-        let ttl = cells.provisional_ttl().filter(|ttl| ttl.number >= first_number);
-        ctx.staging()?.site().measurement.candidates.extend(ttl);
+        let ttl = cells.provisional_ttl().filter(|ttl| ttl.written >= first_number);
+        ctx.staging()?.site().provisional_ttls.extend(ttl);
         if has_moved {
             cells.save(ctx, None)?;
         }
@@ -137,45 +157,46 @@ pub(super) fn mark(ctx: &mut Ctx<'_>, cells: &mut KeyCells, head: Head) -> Outco
     }
     let staging = ctx.staging()?;
     let site = staging.site();
-    let ttl = site.measurement.candidates.iter().rfind(|ttl| ttl.at_ms == at_ms);
+    let ttl = site.provisional_ttls.iter().rfind(|ttl| ttl.at_ms == at_ms);
     let Some(ttl) = ttl.filter(|_| site.progress.has_current_format()) else { return Ok(()) };
-    let number = ttl.number.min(site.numbering.last);
-    cells.set_provisional_ttl(ProvisionalTtl { at_ms, number });
+    let [written, moved] = [ttl.written, ttl.moved].map(|number| number.min(site.numbering.last));
+    cells.set_provisional_ttl(ProvisionalTtl { at_ms, written, moved });
     if site.progress.episode.is_none() {
-        site.measurement.reading = None;
-        let episode = Episode { first_number: number, time_ms, ..Episode::default() };
+        let episode = Episode { first_number: written, reading: Reading::of(staging, time_ms), ..Episode::default() };
         staging.change_progress(|progress| progress.episode = Some(episode));
     }
     Ok(())
 }
 
-/// Compares the shard's time with the monotonic clock, and logs a forward step, the time, or the end of the episode.
-pub(super) fn review(ctx: &mut Ctx<'_>, monotonic_ms: u64) -> Outcome<()> {
-    let (now_ms, staging) = (ctx.env.now_ms, ctx.staging()?);
-    let may_step = staging.overlay.site_time.is_provisional || staging.overlay.site_time.is_disputed;
-    let site = staging.site();
-    let Some(logged_ms) = site.progress.episode.as_ref().map(|episode| episode.time_ms) else { return Ok(()) };
-    let last = site.measurement.reading.replace((monotonic_ms, now_ms));
-    let expected_ms = last.map_or(logged_ms, |(at, time_ms)| time_ms + monotonic_ms.saturating_sub(at));
-    if now_ms >= expected_ms + STEP_MS_MIN {
-        log_step(staging, expected_ms, now_ms);
-    } else if !may_step && !site.progress.is_retiming() {
+/// Compares the shard's time with the monotonic clock, and logs a gap, a forward step, a reading, or the end of the episode.
+pub(super) fn review(staging: &mut Staging<'_>, now_ms: u64) {
+    let (now, time) = (Reading::of(staging, now_ms), staging.overlay.site_time);
+    let progress = &staging.site().progress;
+    let Some(last) = progress.episode.as_ref().map(|episode| episode.reading) else { return };
+    let is_measured = last.term == now.term;
+    let from_ms = last.time_ms + if is_measured { now.monotonic_ms.saturating_sub(last.monotonic_ms) } else { 0 };
+    let has_leapt = now_ms >= from_ms + STEP_MS_MIN;
+    if has_leapt && is_measured {
+        log_step(staging, from_ms, now_ms);
+    } else if !time.is_provisional && !time.is_disputed && !progress.is_retiming() {
         staging.change_progress(|progress| progress.episode = None);
-    } else if now_ms >= logged_ms + LOGGED_TIME_INTERVAL_MS {
-        change_episode(staging, |episode| episode.time_ms = now_ms);
+    } else if !is_measured || now.monotonic_ms >= last.monotonic_ms + READING_INTERVAL_MS {
+        let gap = has_leapt.then(|| ClockStep { number: staging.site().next_dot().number, from_ms, to_ms: now_ms });
+        change_episode(staging, |episode| {
+            episode.gaps.extend(gap);
+            episode.reading = now;
+        });
     }
-    Ok(())
 }
 
 /// Starts the sweep, if there are provisional TTLs.
 pub(super) fn log_step(staging: &mut Staging<'_>, from_ms: u64, to_ms: u64) {
-    let site = staging.site();
-    if site.progress.episode.is_some() {
-        let step = ClockStep { number: site.next_dot().number, from_ms, to_ms };
-        site.measurement.reading.iter_mut().for_each(|(_, time_ms)| *time_ms = to_ms);
+    if staging.site().progress.episode.is_some() {
+        let step = ClockStep { number: staging.site().next_dot().number, from_ms, to_ms };
+        let reading = Reading::of(staging, to_ms);
         change_episode(staging, |episode| {
             episode.steps.push(step);
-            (episode.time_ms, episode.next) = (to_ms, Bytes::from_static(&[Kind::HeadCell as u8]));
+            (episode.reading, episode.next) = (reading, Bytes::from_static(&[Kind::HeadCell as u8]));
         });
     }
 }
@@ -187,7 +208,7 @@ fn change_episode(staging: &mut Staging<'_>, change: impl FnOnce(&mut Episode)) 
 /// Visits about `max` keys. Returns whether a sweep was under way.
 pub(super) fn sweep(ctx: &mut Ctx<'_>, max: usize) -> Outcome<bool> {
     let site = ctx.staging()?.site();
-    site.measurement.candidates.clear();
+    site.provisional_ttls.clear();
     let progress = site.progress.clone();
     let Some(episode) = progress.episode.as_ref().filter(|_| progress.is_retiming()) else { return Ok(false) };
     let mut scanned = records::scan(ctx, &episode.next, &[Kind::HeadCell as u8 + 1], max)?;
@@ -229,6 +250,6 @@ fn corrected(progress: &Progress, cells: &KeyCells) -> Option<ProvisionalTtl> {
     let (episode, old) = (progress.episode.as_ref()?, cells.provisional_ttl()?);
     // The numbers of absorbed cells are from another feed.
     let slot = cells.place.slot().into();
-    let is_own = old.number >= episode.first_number && progress.lists(Slots { start: slot, end: slot });
-    Some(episode.steps.iter().fold(old, ProvisionalTtl::after)).filter(|new| is_own && *new != old)
+    let is_own = old.written >= episode.first_number && progress.lists(Slots { start: slot, end: slot });
+    Some(episode.steps.iter().fold(old, |ttl, step| ttl.after(step, &episode.gaps))).filter(|new| is_own && *new != old)
 }

@@ -193,8 +193,8 @@ impl Stored {
             out.put_varint(summary.lapsed_ms);
             out.put_varint(summary.values_number);
         }
-        if let Some(ProvisionalTtl { at_ms, number }) = summary.provisional {
-            [at_ms, number].into_iter().for_each(|field| out.put_varint(field));
+        if let Some(ProvisionalTtl { at_ms, written, moved }) = summary.provisional {
+            [at_ms, written, moved].into_iter().for_each(|field| out.put_varint(field));
         }
         out.into()
     }
@@ -206,7 +206,7 @@ impl Stored {
             let (flushed, members) = (next()?, next()?);
             let (live, cleared) = ([next()?, next()?, next()?], [next()?, next()?, next()?]);
             let (lapsed_ms, values_number) = (next()?, next()?);
-            let ttl = ProvisionalTtl { at_ms: next()?, number: next()? };
+            let ttl = ProvisionalTtl { at_ms: next()?, written: next()?, moved: next()? };
             let provisional = Some(ttl).filter(|ttl| ttl.at_ms > 0);
             Ok((stored, Summary { flushed, members, live, cleared, lapsed_ms, values_number, provisional }))
         };

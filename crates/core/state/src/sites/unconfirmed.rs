@@ -17,6 +17,10 @@ const UNCONFIRMED_DATE: &str = "TRYAGAIN this deadline has passed only by a cloc
 /// What a site's leader knows about its time.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct SiteTime {
+    /// The leader's term.
+    pub term: u64,
+    /// Its monotonic clock.
+    pub monotonic_ms: u64,
     /// The time may be wrong, either way.
     pub is_provisional: bool,
     /// No majority of clocks confirms it at present.

@@ -11,15 +11,20 @@ fn reboot(sites: &mut Sites, error_ms: i64) {
     let unconfirmed = u64::try_from(error_ms).ok().map(|lead_ms| UnconfirmedTime { lead_ms, since_ms: now_ms });
     sites.0[US].failover();
     sites.0[US].env.now_ms = now_ms;
-    sites.0[US]
-        .lead(|_, on, _| on.overlay.site_time = SiteTime { is_provisional: true, is_disputed: true, unconfirmed });
+    sites.0[US].lead(|_, on, _| {
+        let term = on.overlay.site_time.term + 1;
+        on.overlay.site_time = SiteTime { term, monotonic_ms: 0, is_provisional: true, is_disputed: true, unconfirmed };
+    });
     review(sites);
 }
 
 /// The right clock of another site serves as the monotonic one.
 fn review(sites: &mut Sites) {
     let monotonic_ms = sites.0[EU].env.now_ms;
-    sites.0[US].lead(|b, on, env| b.review_clock(on, env, monotonic_ms)).unwrap();
+    sites.0[US].lead(|b, on, env| {
+        on.overlay.site_time.monotonic_ms = monotonic_ms;
+        b.review_clock(on, env).unwrap();
+    });
 }
 
 fn run_for(sites: &mut Sites, ms: u64) {
@@ -40,8 +45,11 @@ fn step(sites: &mut Sites, error_ms: i64) {
 }
 
 fn correct(sites: &mut Sites) {
-    sites.0[US].lead(|_, on, _| (on.overlay.site_time = SiteTime::default(), on.overlay.confirm_site_list()));
     step(sites, 0);
+    sites.0[US].lead(|_, on, _| {
+        on.overlay.site_time = SiteTime { term: on.overlay.site_time.term, ..SiteTime::default() };
+        on.overlay.confirm_site_list();
+    });
 }
 
 fn assert_ttl(sites: &mut Sites, key: &str, seconds: i64) {
@@ -166,8 +174,11 @@ fn no_site_deletes_a_key_before_the_sweep_has_moved_its_deadline() {
 }
 
 #[test]
-fn ttls_stand_still_during_another_reboot() {
-    for errors in [[0, 2, 9], [-2, -2, 0], [-2, -2, -2], [2, 2, 2]] {
+fn another_outage_counts_towards_a_ttl_unless_a_rewind_may_undo_it() {
+    // The errors of three boots in hours, and what is left of a TTL from each of the first two.
+    for (errors, ttls) in
+        [([0, 0, 0], [445; 2]), ([-2, -2, -2], [445; 2]), ([0, 2, 9], [445, 495]), ([2, 2, 2], [495; 2])]
+    {
         let [first, second, third] = errors.map(|hours| hours * HOUR_MS);
         let mut sites = Sites::new();
         reboot(&mut sites, first);
@@ -181,16 +192,16 @@ fn ttls_stand_still_during_another_reboot() {
         run_for(&mut sites, 5_000);
         correct(&mut sites);
         sites.converge();
-        [("first", 495), ("second", 495), ("brief", -2)]
-            .into_iter()
-            .for_each(|(k, ttl)| assert_ttl(&mut sites, k, ttl));
+        assert_ttl(&mut sites, "first", ttls[0]);
+        assert_ttl(&mut sites, "second", ttls[1]);
+        assert_ttl(&mut sites, "brief", -2);
 
         review(&mut sites);
         reboot(&mut sites, 2 * HOUR_MS);
         sites.run(US, "SET later v EX 600");
         correct(&mut sites);
         sites.converge();
-        assert_ttl(&mut sites, "first", 495);
+        assert_ttl(&mut sites, "first", ttls[0]);
     }
 }
 
@@ -217,9 +228,9 @@ fn a_refused_step_is_logged_again_and_scripts_read_the_corrected_keys() {
     reboot(&mut sites, -2 * HOUR_MS);
     sites.run(US, "SET count 41 EX 600");
     sites.0[US].settle();
-    correct(&mut sites);
+    step(&mut sites, 0);
     sites.0[US].lose();
-    review(&mut sites);
+    correct(&mut sites);
     sites.run(US, "EVAL \"return redis.call('SET', 'copy', redis.call('GET', 'count') or 0)\" 0");
     sites.converge();
     assert_eq!(sites.run(EU, "GET copy"), Reply::bulk(b"41"));
