@@ -5,7 +5,6 @@ from collections.abc import Callable
 from contextlib import ExitStack
 
 import grpc
-
 from e2e.harness import etcd_wire as wire
 
 from . import generators
