@@ -103,6 +103,8 @@ def user_limits(report: Report, system: Nodes) -> None:
 
 def storage(report: Report, system: Nodes) -> None:
     with Connection(system.nodes[2].redis) as connection:
+        # One large value has passed the bandwidth quota.
+        connection.call("DEL", "k")
         connection.call("SET", "old", "x" * 900_000)
         polder(system, "namespace", "set", "default", "--storage", "1MB", "--cache", "20%")
         report.becomes("existing data is counted", lambda: used(system, "storage") // 10_000, 90)
