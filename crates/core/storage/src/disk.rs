@@ -77,6 +77,14 @@ pub trait DiskFile: Send + Sync {
     /// `StorageFull` when the disk is full.
     fn allocate(&self, len: u64) -> io::Result<()>;
 
+    /// Frees the space that the file system has reserved beyond the end. XFS reserves up to the size of a growing file.
+    ///
+    /// # Errors
+    /// As the operating system.
+    fn trim(&self) -> io::Result<()> {
+        Ok(())
+    }
+
     /// The file's length in bytes.
     ///
     /// # Errors

@@ -161,6 +161,10 @@ impl DiskFile for RealFile {
         Ok(())
     }
 
+    fn trim(&self) -> io::Result<()> {
+        self.file.set_len(self.len()?)
+    }
+
     fn len(&self) -> io::Result<u64> {
         Ok(self.file.metadata()?.len())
     }

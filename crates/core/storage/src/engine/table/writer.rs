@@ -182,6 +182,7 @@ impl TableWriter {
         let footer = Footer { root, digest: self.sink.digest };
         self.sink.buffer.extend(footer.encode());
         self.sink.flush()?;
+        self.sink.file.trim()?;
         self.sink.file.sync().map(|()| footer)
     }
 
