@@ -132,8 +132,11 @@ def test_a_cut_off_site_that_starts_ahead_replaces_no_key(is_reboot):
         assert connections[1].call("HSET", "cart", "c", 3) == 1
 
 
-@pytest.mark.parametrize("error", [2 * HOUR, -2 * HOUR])
-def test_a_rebooted_site_keeps_its_new_ttls_when_it_learns_the_time(error):
+@pytest.mark.parametrize(
+    ("error", "meanwhile"),
+    [(2 * HOUR, "runs"), (-2 * HOUR, "runs"), (-2 * HOUR, "reboots"), (-2 * HOUR, "restarts with the right clock")],
+)
+def test_a_rebooted_site_keeps_its_new_ttls_when_it_learns_the_time(error, meanwhile):
     with SteppedNodes(SETTINGS, zones=sites.REGIONS).start() as system:
         sites.create(system.nodes[0], "carts", sites=sites.REGIONS)
         sites.synchronize(*(sites.log_in(node, "carts") for node in system.nodes))
@@ -151,7 +154,13 @@ def test_a_rebooted_site_keeps_its_new_ttls_when_it_learns_the_time(error):
             us.pipeline([("SET", f"session:{n}", "v", "EX", HOUR) for n in range(3000)])
             us.call("SET", "code", "v", "PX", 300)
             proc.wait_for("the code to expire", lambda: us.call("GET", "code") is None)
-        for index in (0, 2):
+        if meanwhile != "runs":
+            system.kill_everything()
+        if meanwhile == "reboots":
+            system.reboot(1)
+        elif meanwhile == "restarts with the right clock":
+            system.step(abs(error), 1)
+        for index in (0, 2) if meanwhile == "runs" else (0, 2, 1):
             system.start_node(index)
         system.settle()
 

@@ -15,21 +15,30 @@ struct Saved {
     monotonic_ns: u64,
     earliest_us: u64,
     is_exact: bool,
+    estimate_us: Option<u64>,
 }
 
 impl Saved {
     fn at_start(self, boot: Option<&str>, now: Mono) -> KnownTime {
         let saved_at = Mono(self.monotonic_ns);
         let is_same_boot = boot.is_some() && boot == self.boot.as_deref() && saved_at <= now;
-        let earliest = WallOffset::between(if is_same_boot { saved_at } else { now }, self.earliest_us);
-        KnownTime { earliest, is_exact: is_same_boot && self.is_exact }
+        if !is_same_boot {
+            return KnownTime::at_least(WallOffset::between(now, self.earliest_us));
+        }
+        let offset = |micros| WallOffset::between(saved_at, micros);
+        KnownTime {
+            earliest: offset(self.earliest_us),
+            is_exact: self.is_exact,
+            estimate: self.estimate_us.map(offset),
+        }
     }
 }
 
 /// The file holds no secret, so it is never encrypted.
 pub(crate) fn save_time(directory: &Path, time: KnownTime, now: Mono) -> io::Result<()> {
     let (earliest_us, is_exact) = (time.earliest.micros(now), time.is_exact);
-    let saved = Saved { boot: platform::boot_id(), monotonic_ns: now.0, earliest_us, is_exact };
+    let estimate_us = time.estimate.map(|estimate| estimate.micros(now));
+    let saved = Saved { boot: platform::boot_id(), monotonic_ns: now.0, earliest_us, is_exact, estimate_us };
     SideFile::CLOCK.save(directory, &NoKeys, serde_json::to_vec(&saved)?)
 }
 
@@ -51,6 +60,7 @@ mod tests {
                 monotonic_ns: 10_000_000_000,
                 earliest_us: 500_000_000,
                 is_exact: true,
+                estimate_us: None,
             };
             let now = Mono(now_s * 1_000_000_000);
             let time = saved.at_start(boot, now);

@@ -61,7 +61,8 @@ pub(super) async fn keep_time_saved(node: Arc<Node>) {
         let (now, known) = (clock::now(), node.membership.clock().known);
         let is_saved = |known: &KnownTime| {
             saved.is_some_and(|(at, saved)| {
-                let step = Duration::from_micros(saved.earliest.0.abs_diff(known.earliest.0));
+                let offset_us = |time: &KnownTime| time.estimate.unwrap_or(time.earliest).0;
+                let step = Duration::from_micros(offset_us(&saved).abs_diff(offset_us(known)));
                 now.since(at) < SAVE_INTERVAL && saved.is_exact == known.is_exact && step <= SAVED_STEP_MIN
             })
         };

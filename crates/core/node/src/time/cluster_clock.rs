@@ -8,6 +8,7 @@
 
 use super::retention_clock::RetentionClock;
 use cluster::Clocks;
+use state::sites::SkippedTime;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use stdx::{Mono, NodeId, WallMs, WallOffset};
@@ -22,6 +23,8 @@ const SAMPLE_TIMEOUTS: u32 = 2;
 const SETTLED_US: u64 = 50_000;
 /// A change of the cluster time by this many microseconds is a step.
 const STEP_US_MIN: u64 = 2_000_000;
+/// Forward steps within this many milliseconds are one correction.
+const CORRECTION_MS: u64 = 10_000;
 /// A step is reported for this long.
 const STEP_REPORTED_FOR: Duration = Duration::from_secs(3_600);
 
@@ -45,6 +48,22 @@ pub struct KnownTime {
     pub earliest: WallOffset,
     /// Whether `earliest` is the cluster time. It is not once the machine has been off for an unknown time.
     pub is_exact: bool,
+    /// The cluster time while it is not exact. It is lost at a reboot.
+    pub estimate: Option<WallOffset>,
+}
+
+impl KnownTime {
+    /// A time that other clocks have confirmed.
+    #[must_use]
+    pub fn exact(time: WallOffset) -> KnownTime {
+        KnownTime { earliest: time, is_exact: true, estimate: None }
+    }
+
+    /// What is left after a reboot.
+    #[must_use]
+    pub fn at_least(earliest: WallOffset) -> KnownTime {
+        KnownTime { earliest, is_exact: false, estimate: None }
+    }
 }
 
 /// The clocks of this node.
@@ -62,6 +81,8 @@ pub struct ClockStatus {
     pub hears_majority: bool,
     /// The latest step of the cluster time within the last hour: when it happened, and its size in microseconds.
     pub step: Option<(Mono, i64)>,
+    /// The times that the latest forward correction has skipped, also during a start.
+    pub skipped: Option<SkippedTime>,
     /// The time by which audit and usage records age.
     pub retention: WallMs,
 }
@@ -159,6 +180,7 @@ impl ClusterClock {
             known: None,
             hears_majority: false,
             step: None,
+            skipped: None,
             retention: WallMs(0),
         };
         ClusterClock { node, timeout, status, started: None, samples: BTreeMap::new(), retention: None }
@@ -199,6 +221,10 @@ impl ClusterClock {
 
     /// Compares the clocks of `members`. `logged` gives the latest time of any local replica.
     pub fn update(&mut self, now: Mono, machine: WallOffset, members: &[NodeId], logged: impl FnOnce() -> WallOffset) {
+        let previous = match self.started {
+            Some(_) => Some(self.status.cluster),
+            None => self.status.known.and_then(|known| known.estimate),
+        };
         self.started.get_or_insert(now);
         self.status.machine = machine;
         if self.status.state == ClockState::Unchecked && !self.status.is_confirmed() {
@@ -225,12 +251,26 @@ impl ClusterClock {
             false => ClockState::Estimated,
         };
         if self.status.state >= ClockState::Holdover || self.status.is_confirmed() {
-            self.status.known = Some(KnownTime { earliest: self.status.cluster, is_exact: true });
+            self.status.known = Some(KnownTime::exact(self.status.cluster));
+        } else if let Some(known) = &mut self.status.known {
+            known.estimate = Some(self.status.cluster);
         }
+        self.track_skipped(now, previous.unwrap_or(before));
         if !is_starting {
             assert!(self.status.state >= ClockState::Holdover, "a clock that has synchronised never starts over");
             self.track_steps(now, before);
         }
+    }
+
+    fn track_skipped(&mut self, now: Mono, before: WallOffset) {
+        let (WallMs(from_ms), WallMs(to_ms)) = (before.wall(now), self.status.cluster.wall(now));
+        let earlier = self.status.skipped;
+        self.status.skipped = if to_ms >= from_ms + STEP_US_MIN / 1000 {
+            let continued = earlier.filter(|earlier| from_ms <= earlier.to_ms + CORRECTION_MS);
+            Some(SkippedTime { from_ms: continued.map_or(from_ms, |earlier| earlier.from_ms), to_ms })
+        } else {
+            earlier.and_then(|earlier| earlier.within(0, to_ms))
+        };
     }
 
     fn track_steps(&mut self, now: Mono, before: WallOffset) {

@@ -60,18 +60,18 @@ fn a_node_that_restarts_alone_keeps_the_time_unless_its_machine_was_off() {
     let earliest = WallOffset(TRUE_US);
     for step in [HOUR_S, -HOUR_S] {
         let mut members = Members::new(3);
-        members.clocks[0].recall(KnownTime { earliest, is_exact: true });
+        members.clocks[0].recall(KnownTime::exact(earliest));
         assert_eq!(members.run(&[step]), [(Unchecked, 0)]);
         assert_eq!(members.run(&[step; 3]), [(Synchronised, step); 3], "a majority still moves it");
     }
     let mut single = Members::new(1);
-    single.clocks[0].recall(KnownTime { earliest, is_exact: true });
+    single.clocks[0].recall(KnownTime::exact(earliest));
     assert_eq!(single.run(&[HOUR_S]), [(Synchronised, HOUR_S)]);
 
-    let (mut members, rebooted) = (Members::new(3), KnownTime { earliest, is_exact: false });
+    let (mut members, rebooted) = (Members::new(3), KnownTime::at_least(earliest));
     members.clocks[0].recall(rebooted);
     assert_eq!(members.run(&[HOUR_S]), [(Unchecked, HOUR_S)]);
-    assert_eq!(members.clocks[0].status().known, Some(rebooted));
+    assert!(members.clocks[0].status().known.is_some_and(|known| known.earliest == earliest && !known.is_exact));
     members.run(&[HOUR_S, 0, 0]);
     assert!(members.clocks[0].status().is_confirmed());
 }
@@ -144,7 +144,7 @@ fn starting_nodes_that_disagree_are_never_ahead() {
 #[test]
 fn a_wrong_clock_is_not_confirmed_by_its_own_stamps() {
     let mut members = Members { logged_s: HOUR_S, ..Members::new(3) };
-    let rebooted = KnownTime { earliest: WallOffset(TRUE_US - 90_000_000), is_exact: false };
+    let rebooted = KnownTime::at_least(WallOffset(TRUE_US - 90_000_000));
     members.clocks.iter_mut().for_each(|clock| clock.recall(rebooted));
     members.run(&[HOUR_S]);
     assert_eq!(members.run(&[HOUR_S, 0]), [(Estimated, 0); 2]);
@@ -152,10 +152,28 @@ fn a_wrong_clock_is_not_confirmed_by_its_own_stamps() {
 }
 
 #[test]
+fn a_starting_node_remembers_the_times_that_its_correction_skipped() {
+    let rebooted = KnownTime::at_least(WallOffset(TRUE_US - 3 * HOUR_S * 1_000_000));
+    let restarted = KnownTime { estimate: Some(WallOffset(TRUE_US - HOUR_S * 1_000_000)), ..rebooted };
+    // The saved time, the error of the machine's clock, and the seconds that are skipped.
+    for (known, error, seconds) in
+        [(rebooted, -HOUR_S, HOUR_S), (rebooted, 0, 0), (rebooted, HOUR_S, 0), (restarted, 0, HOUR_S)]
+    {
+        let mut members = Members::new(3);
+        members.clocks[0].recall(known);
+        members.run(&[error]);
+        assert_eq!(members.run(&[error, 0, 0]), [(Synchronised, 0); 3]);
+        let skipped = members.clocks[0].status().skipped.map_or(0, |skipped| skipped.to_ms - skipped.from_ms);
+        assert!((skipped as i64 / 1000).abs_diff(seconds) < 10, "{known:?} {error}: {skipped}");
+    }
+}
+
+#[test]
 fn only_a_site_is_rewound_without_a_majority() {
     let (time, now_ms) = (ShardTime::default(), TRUE_US as u64 / 1000);
     time.set_trust(Some(Mono(0)), false);
-    time.set_known(Some((KnownTime { earliest: WallOffset(TRUE_US), is_exact: false }, Mono(0))));
+    let known = KnownTime::at_least(WallOffset(TRUE_US));
+    time.set_known(Some(NodeTime { known, started: Mono(0), skipped: None }));
     let rewinds = |wall_ms, is_site| time.needs_rewind(Mono(0), WallMs(wall_ms), now_ms + 60_000, is_site);
     assert_eq!([rewinds(now_ms, true), rewinds(now_ms, false), rewinds(now_ms - 60_000, true)], [true, false, false]);
 }

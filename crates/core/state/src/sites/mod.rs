@@ -46,7 +46,7 @@ pub use records::KINDS;
 pub use relays::Ack;
 pub use status::{PeerStatus, Status};
 pub use tombstones::count_tombstones;
-pub use unconfirmed::{SiteTime, UnconfirmedTime};
+pub use unconfirmed::{SiteTime, SkippedTime, UnconfirmedTime};
 pub use uses::KeyUse;
 
 pub(crate) use absorption::{absorb, expect_cells, has_only_own_cells, is_cell, visit_payload};

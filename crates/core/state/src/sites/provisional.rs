@@ -4,11 +4,11 @@
 //!   a write notes its TTL beside the head cell ─▶ the leader logs the clock's step ─▶ a sweep moves the noted deadlines ─▶ feed
 //! ```
 //!
-//! While there are such TTLs, the leader logs its time every second. A *gap* between that and the next leader's time is an outage or a
-//! step. It counts as an outage, unless a rewind follows, which may only undo it.
+//! While there are such TTLs, the leader logs its time every second. Of the time between that and the next leader's, the part that
+//! the new leader's node has skipped is a step. The rest is a *gap*. It counts as an outage, unless a rewind follows, which may only undo it.
 //!
-//! Invariants: a step moves a deadline once, and a rewind shortens no TTL. While a sweep is under way, no site
-//! deletes a key by this site's time.
+//! Invariants: a step moves a deadline once, and a rewind shortens no TTL. While a sweep is under way, no site deletes a key by this
+//! site's time.
 
 use super::cells::KeyCells;
 use super::progress::{Progress, Slots};
@@ -176,16 +176,25 @@ pub(super) fn review(staging: &mut Staging<'_>, now_ms: u64) {
     let is_measured = last.term == now.term;
     let from_ms = last.time_ms + if is_measured { now.monotonic_ms.saturating_sub(last.monotonic_ms) } else { 0 };
     let has_leapt = now_ms >= from_ms + STEP_MS_MIN;
+    let skipped = time.skipped.and_then(|skipped| skipped.within(from_ms, now_ms));
     if has_leapt && is_measured {
         log_step(staging, from_ms, now_ms);
+    } else if let Some(step) = skipped.filter(|step| !is_measured && step.to_ms - step.from_ms >= STEP_MS_MIN) {
+        log_gap(staging, from_ms, step.from_ms);
+        log_step(staging, step.from_ms, step.to_ms);
+        change_episode(staging, |episode| episode.reading = now);
     } else if !time.is_provisional && !time.is_disputed && !progress.is_retiming() {
         staging.change_progress(|progress| progress.episode = None);
     } else if !is_measured || now.monotonic_ms >= last.monotonic_ms + READING_INTERVAL_MS {
-        let gap = has_leapt.then(|| ClockStep { number: staging.site().next_dot().number, from_ms, to_ms: now_ms });
-        change_episode(staging, |episode| {
-            episode.gaps.extend(gap);
-            episode.reading = now;
-        });
+        log_gap(staging, from_ms, now_ms);
+        change_episode(staging, |episode| episode.reading = now);
+    }
+}
+
+fn log_gap(staging: &mut Staging<'_>, from_ms: u64, to_ms: u64) {
+    if to_ms >= from_ms + STEP_MS_MIN {
+        let gap = ClockStep { number: staging.site().next_dot().number, from_ms, to_ms };
+        change_episode(staging, |episode| episode.gaps.push(gap));
     }
 }
 

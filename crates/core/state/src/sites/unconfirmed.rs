@@ -27,6 +27,26 @@ pub struct SiteTime {
     pub is_disputed: bool,
     /// Set while it may be far ahead.
     pub unconfirmed: Option<UnconfirmedTime>,
+    /// The latest forward correction of its node's clock, which may be from before its term.
+    pub skipped: Option<SkippedTime>,
+}
+
+/// Times that a clock has stepped over.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct SkippedTime {
+    /// The time before the step.
+    pub from_ms: u64,
+    /// The time after it.
+    pub to_ms: u64,
+}
+
+impl SkippedTime {
+    /// The part between two times, if there is any.
+    #[must_use]
+    pub fn within(self, from_ms: u64, to_ms: u64) -> Option<SkippedTime> {
+        let (from_ms, to_ms) = (self.from_ms.max(from_ms), self.to_ms.min(to_ms));
+        (from_ms < to_ms).then_some(SkippedTime { from_ms, to_ms })
+    }
 }
 
 /// How far a shard's time may be ahead of the true time.

@@ -2,7 +2,7 @@
 
 use crate::site_partitions::{ALL, EU, Sites, US};
 use command::Reply;
-use state::sites::{SiteTime, UnconfirmedTime};
+use state::sites::{SiteTime, SkippedTime, UnconfirmedTime};
 
 const HOUR_MS: i64 = 3_600_000;
 
@@ -13,7 +13,8 @@ fn reboot(sites: &mut Sites, error_ms: i64) {
     sites.0[US].env.now_ms = now_ms;
     sites.0[US].lead(|_, on, _| {
         let term = on.overlay.site_time.term + 1;
-        on.overlay.site_time = SiteTime { term, monotonic_ms: 0, is_provisional: true, is_disputed: true, unconfirmed };
+        on.overlay.site_time =
+            SiteTime { term, is_provisional: true, is_disputed: true, unconfirmed, ..SiteTime::default() };
     });
     review(sites);
 }
@@ -202,6 +203,33 @@ fn another_outage_counts_towards_a_ttl_unless_a_rewind_may_undo_it() {
         correct(&mut sites);
         sites.converge();
         assert_ttl(&mut sites, "first", ttls[0]);
+    }
+}
+
+#[test]
+fn a_new_leader_logs_the_correction_that_its_node_saw_before_the_election() {
+    for is_logged in [false, true] {
+        let mut sites = Sites::new();
+        reboot(&mut sites, -2 * HOUR_MS);
+        sites.run(US, "SET session v EX 600");
+        sites.run(US, "SET brief v EX 20");
+        run_for(&mut sites, 10_000);
+        let from_ms = sites.0[US].env.now_ms + if is_logged { 0 } else { 50_000 };
+        if is_logged {
+            step(&mut sites, 0);
+        }
+        sites.0[US].failover();
+        sites.wait(50_000);
+        sites.0[US].env.now_ms = sites.0[EU].env.now_ms;
+        let skipped = Some(SkippedTime { from_ms, to_ms: from_ms + 2 * HOUR_MS as u64 });
+        sites.0[US].lead(|_, on, _| {
+            on.overlay.site_time = SiteTime { term: 99, skipped, ..SiteTime::default() };
+            on.overlay.confirm_site_list();
+        });
+        review(&mut sites);
+        sites.converge();
+        assert_ttl(&mut sites, "session", 540);
+        assert_ttl(&mut sites, "brief", -2);
     }
 }
 
