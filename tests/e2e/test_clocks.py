@@ -162,6 +162,7 @@ def test_a_rebooted_site_keeps_its_new_ttls_when_it_learns_the_time(error, meanw
             system.step(abs(error), 1)
         for index in (0, 2) if meanwhile == "runs" else (0, 2, 1):
             system.start_node(index)
+        proc.wait_for("the nodes", lambda: all(map(system.status, range(3))))
         system.settle()
 
         for node in system.nodes:

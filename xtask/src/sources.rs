@@ -24,6 +24,7 @@ const CORE: &[&str] = &[
     "core/state",
     "core/storage",
     "features/alerts/logic",
+    "features/health/logic",
     "core/audit",
     "features/backup/logic",
     "features/backup/shredding",

@@ -49,11 +49,12 @@ pub mod tasks;
 pub mod trace;
 pub mod worker;
 
+pub use net::probe;
 pub(crate) use process::STALL_LIMIT;
 pub use process::{
     AdminOutcome, AuditLog, Call, Calls, DiskUse, End, Evidence, Gathered, HEADROOM_MIN_BYTES, Json, Lifecycle,
-    LogSampler, Membership, Memory, Node, NodeState, Notice, PendingEvent, ReplicationLag, Step, WorkerInbox,
-    admin_outcome, cache_bytes, first_request, large_write_bytes, system_event, users_in,
+    LinkHistory, LogSampler, Membership, Memory, Node, NodeState, Notice, PendingEvent, ReplicationLag, Step,
+    WorkerInbox, admin_outcome, cache_bytes, first_request, large_write_bytes, system_event, users_in,
 };
 
 /// Polder's version.

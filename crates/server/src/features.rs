@@ -11,6 +11,7 @@ use tokio::sync::watch;
 /// The running features that a port or the shutdown needs.
 pub struct Features {
     pub diagnostics: Arc<feature_alerts::Diagnostics>,
+    pub health: Arc<feature_health::Health>,
     pub meter: Arc<feature_tenants::Meter>,
     pub observer: Arc<feature_observe::Observer>,
     pub registries: Arc<feature_discovery::Registries>,
@@ -28,14 +29,16 @@ impl Features {
         feature_data::start(node, etcd, layers, routes);
         let backups = feature_backup::start(node, routes);
         feature_restore::start(node, layers, &backups, routes);
-        feature_cluster::start(node, &backups, routes);
+        let health = feature_health::start(node, routes);
+        feature_cluster::start(node, &backups, &health, routes);
         let meter = feature_tenants::start(node, layers, routes);
         Features {
-            diagnostics: feature_alerts::start(node, &backups, &meter, routes),
+            diagnostics: feature_alerts::start(node, &backups, &meter, &health, routes),
             observer: feature_observe::start(node, routes),
             registries: feature_discovery::start(node, layers, drain, routes),
             exports: port_redis::Exports::start(node),
             _purging: feature_privacy::start(node, layers, routes),
+            health,
             meter,
         }
     }

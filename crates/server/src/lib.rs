@@ -25,6 +25,7 @@ pub use host::QUICK_BUILD_NOTICE;
 pub use host::admission::exemptions;
 pub use host::datadir::{KEY_RING, Owner, allows_encryption, create_private_dir, make_private, set_aside};
 pub use host::error::StartError;
+pub use host::logging::output as log_output;
 pub use host::net::{ConnectError, HANDSHAKES_MAX, connect_blocking};
 pub use node::CoordinationLimits as EtcdLimits;
 
@@ -95,6 +96,7 @@ pub fn run(mut config: Config) -> Result<(), StartError> {
                     server.node.replicas.engine_damaged(damage);
                     server.runtime.block_on(mark_engine(&server.node, &data.engine_mark()));
                 }
+                server.runtime.block_on(server.features.health.announce_failure(&why));
                 server.features.diagnostics.save();
                 return Err(StartError::Failed(why));
             }

@@ -10,9 +10,9 @@ from .cluster import ADMIN_SECONDS
 
 
 class Receiver:
-    """An HTTP server on loopback that keeps the JSON bodies that it accepts."""
+    """An HTTP server that keeps the JSON bodies that it accepts."""
 
-    def __init__(self, tls=None):
+    def __init__(self, tls=None, host="127.0.0.1"):
         self.status = 200
         # Cleared, it makes requests hang.
         self.answering = threading.Event()
@@ -36,11 +36,11 @@ class Receiver:
             def log_message(self, *_):
                 pass
 
-        self.server = ThreadingHTTPServer(("127.0.0.1", 0), Handler)
+        self.server = ThreadingHTTPServer((host, 0), Handler)
         self.server.handle_error = lambda *_: None
         if tls:
             self.server.socket = tls.wrap_socket(self.server.socket, server_side=True)
-        self.url = f"{'https' if tls else 'http'}://127.0.0.1:{self.server.server_port}"
+        self.url = f"{'https' if tls else 'http'}://{host}:{self.server.server_port}"
 
     def __enter__(self):
         threading.Thread(target=self.server.serve_forever, daemon=True).start()
@@ -62,7 +62,7 @@ class Receiver:
 
 def polder(system, index, *words):
     """The JSON output of a command that must succeed."""
-    command = [*system.command, *words, "--json", "--http", f"127.0.0.1:{system.nodes[index].http}"]
+    command = [*system.command, *words, "--json", "--http", f"{system.nodes[index].host}:{system.nodes[index].http}"]
     done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=ADMIN_SECONDS)
     if done.returncode:
         raise RuntimeError(f"polder {' '.join(words)}: {done.stderr}")

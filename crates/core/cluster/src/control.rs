@@ -22,6 +22,8 @@ pub enum Control {
     Restore(Box<RestoreMessage>),
     /// Answered only once the leader has proved that a majority follows it.
     Ping,
+    /// The same, and the answer repeats these bytes. Needs `Feature::Trials`.
+    Echo(Bytes),
     /// A step of comparing the shard's replicas.
     Check(Check),
     /// A step of taking a cut for a backup.
@@ -179,6 +181,7 @@ mod tag {
     pub const TRANSACTIONS: u8 = 64;
     pub const SITE: u8 = 65;
     pub const VALIDATE: u8 = 66;
+    pub const ECHO: u8 = 67;
     pub const JSON: u8 = b'{';
 }
 
@@ -211,6 +214,7 @@ impl Control {
             Control::Erasure(message) => message.0.len(),
             Control::Transactions(messages) => messages.0.len(),
             Control::Site(message) => message.0.len(),
+            Control::Echo(payload) => payload.len(),
             Control::Validate(keys) => keys.len() * ReadKey::BYTES,
             _ => 0,
         }
@@ -241,6 +245,10 @@ impl Control {
             Control::Validate(keys) => {
                 out.put_u8(tag::VALIDATE);
                 keys.iter().for_each(|key| key.put(&mut out));
+            }
+            Control::Echo(payload) => {
+                out.put_u8(tag::ECHO);
+                out.extend_from_slice(payload);
             }
             Control::Ping => out.extend_from_slice(PING),
             Control::Check(check) => check.put(&mut out),
@@ -278,6 +286,7 @@ impl Control {
             tag::JSON if bytes == PING => return Ok(Control::Ping),
             tag::JSON => return serde_json::from_slice(bytes).map(Control::Admin).map_err(malformed),
             tag::CLUSTER_VIEW if bytes == CLUSTER_VIEW => return Ok(Control::ClusterView),
+            tag::ECHO => return Ok(Control::Echo(bytes.slice(1..))),
             tag::AUDIT => return Ok(Control::Audit(AuditMessage(bytes.slice(1..)))),
             tag::ERASURE => return Ok(Control::Erasure(ErasureMessage(bytes.slice(1..)))),
             tag::TRANSACTIONS => return Ok(Control::Transactions(TransactionMessages(bytes.slice(1..)))),
@@ -396,7 +405,7 @@ mod tests {
         let load = Load { slots, size: Measured { amount: 7, half: Some(9) }, rate: Measured::default() };
         let report = b"\x18[2,{\"slots\":{\"start\":5,\"end\":300},\"size\":{\"amount\":7,\"half\":9},\"rate\":{\"amount\":0,\"half\":null}}]";
         let position = command::KeyPosition { slot: command::Slot(5), hash: 7 };
-        let golden: [(Control, &[u8]); 17] = [
+        let golden: [(Control, &[u8]); 18] = [
             (
                 Control::Validate(vec![ReadKey { shard: ShardId(2), index: 300, position }]),
                 &[66, 2, 0xac, 2, 5, 7, 0, 0, 0],
@@ -404,6 +413,7 @@ mod tests {
             (Control::Audit(AuditMessage(Bytes::from_static(&[2, 0]))), &[32, 2, 0]),
             (AdminCommand::Pause.into(), br#"{"order":"pause"}"#),
             (Control::Ping, b"{}"),
+            (Control::Echo(Bytes::from_static(b"hi")), &[67, b'h', b'i']),
             (Control::ClusterView, &[25, 1]),
             (Control::Load(ShardId(2), load), report),
             (Control::NoSpace(ShardId(2), NodeId(300)), &[26, 2, 0xac, 2]),

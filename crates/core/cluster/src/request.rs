@@ -237,7 +237,7 @@ impl Work {
             }
             Work::Transaction { commands, .. } => commands.iter().all(|c| !c.spec.may_write()),
             Work::Watch { .. } | Work::Unwatch => false,
-            Work::Control(control) => matches!(control, Control::Validate(_)),
+            Work::Control(control) => matches!(control, Control::Validate(_) | Control::Echo(_)),
             Work::Coordinate(request) => request.is_read(),
         }
     }

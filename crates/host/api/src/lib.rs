@@ -131,7 +131,9 @@ pub use standby::{
     SaveStandby, StandbyCheckpoint, StandbyStatus, TakeOverStandby,
 };
 pub use stats::{ClusterStats, NodeStats, ReplicaStats, ShardStats};
-pub use status::{CertificateStatus, Evidence, NodeStatus, ShardStatus, Status, TlsStatus};
+pub use status::{
+    CertificateStatus, Evidence, LinkStatus, NodeReport, NodeStatus, Problem, ShardStatus, Status, TlsStatus,
+};
 pub use token::{CreateToken, JoinToken};
 pub use user::{
     ALL_NAMESPACES, ApiToken, ApiTokenList, ChangePassword, CreateApiToken, CreateRole, CreateUser, EtcdUser,

@@ -25,6 +25,9 @@ pub struct Status {
     pub ready: bool,
     /// Why it cannot.
     pub unready: Vec<String>,
+    /// The nodes and links that are at fault, causes before their effects. The unversioned `/status` lacks them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub problems: Vec<Problem>,
     /// How replicas differed when they were last compared.
     pub differences: Vec<String>,
     /// What puts data at risk, each with its remedy.
@@ -101,12 +104,60 @@ pub struct NodeStatus {
     pub region: String,
     /// Whether its heartbeats arrive.
     pub alive: Option<bool>,
-    /// `alive`, `draining`, `slow`, `cut off`, `full`, `suspect` or `dead`.
+    /// `alive`, `draining`, `slow`, `cut off`, `full`, `degraded`, `suspect` or `dead`.
     pub state: String,
     /// Why it is in a state other than `alive`.
     pub evidence: Vec<Evidence>,
     /// The address and error of the last attempt to connect to it, if that failed.
     pub link_error: Option<String>,
+    /// What it reports about itself. Absent if it has not answered, and until an upgrade is finished.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub report: Option<NodeReport>,
+}
+
+/// A fault that the nodes' trials have found.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct Problem {
+    /// The node at fault, or both ends of the link.
+    pub nodes: Vec<u64>,
+    /// `failed`, `no-inodes`, `disk-error`, `slow-disk`, `large-packets`, `restarting`, `flapping`, `no-link`, `isolated`,
+    /// `unreachable`, `canary`, `no-report` or `log-stalled`.
+    pub cause: String,
+    /// One sentence that names the nodes and the cause.
+    pub summary: String,
+    /// The first step against it.
+    pub remedy: String,
+}
+
+/// A node's process, disk and links, as it sees them.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct NodeReport {
+    /// Its version of Polder.
+    pub version: String,
+    /// For how long it has run.
+    pub uptime_seconds: u64,
+    /// The share of its cores that it has used in the last seconds.
+    pub cpu_percent: f64,
+    /// The bytes of all files on its data directory's disk. A gateway has none.
+    pub disk_used_bytes: Option<u64>,
+    /// The bytes that it can still use there.
+    pub disk_free_bytes: Option<u64>,
+    /// Its link to each other node.
+    pub links: Vec<LinkStatus>,
+}
+
+/// A link to another node.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct LinkStatus {
+    /// The other node.
+    pub to: u64,
+    /// `up`, `interrupted`, `down`, `one-way`, `flapping`, `restarting` or `drops-large-packets`.
+    pub state: String,
+    /// The median round trip of its heartbeats, while it is up.
+    pub round_trip_us: Option<u64>,
 }
 
 /// One observation of what is wrong with a node.

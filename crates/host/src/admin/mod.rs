@@ -12,7 +12,7 @@ pub mod recording;
 mod routes;
 mod scope;
 
-pub use readiness::{process_reasons, unready_reasons};
+pub use readiness::{has_majority, obstacle, process_reasons, reaches, unready_reasons};
 pub use routes::{Request, Route, Routes, RoutesWith};
 pub use scope::Scope;
 

@@ -1,6 +1,9 @@
 //! Why a node cannot serve, for probes, the status and the doctor.
 
 use crate::Node;
+use cluster::ShardRecord;
+use node::{RouteTable, ShardHandle};
+use stdx::NodeId;
 
 /// Why this node cannot serve; empty when it can.
 pub fn unready_reasons(node: &Node) -> Vec<String> {
@@ -16,6 +19,10 @@ pub fn unready_reasons(node: &Node) -> Vec<String> {
     let leaderless =
         table.serving().filter(|s| (s.local.is_some() || node.config.is_gateway()) && s.leader().is_none());
     reasons.extend(leaderless.map(|s| format!("{} has no known leader", s.id)));
+    let lossy = node.trials.drop_large_packets.lock().clone();
+    if !lossy.is_empty() && table.serving().any(|shard| obstacle(node, &table, shard).is_some()) {
+        reasons.extend(lossy.into_iter().map(|peer| format!("the link to {peer} drops large packets")));
+    }
     if reasons.is_empty() {
         reasons = node.replicas.missed_while_down(&node.membership);
     }
@@ -35,5 +42,28 @@ pub fn process_reasons(node: &Node) -> Vec<String> {
         (!is_member, "the cluster map with this node has not arrived yet"),
         (!node.users.are_known(), "the cluster's users are not known yet"),
     ];
-    conditions.into_iter().filter(|(holds, _)| *holds).map(|(_, reason)| reason.to_owned()).collect()
+    let reasons = conditions.into_iter().filter(|(holds, _)| *holds).map(|(_, reason)| reason.to_owned());
+    reasons.chain(node.trials.canary_failure.lock().clone()).collect()
+}
+
+/// Why a write through this node would fail. An idle leader does not notice the loss of its majority, so replicas are counted too.
+#[must_use]
+pub fn obstacle(node: &Node, table: &RouteTable, shard: &ShardHandle) -> Option<&'static str> {
+    let record = table.map.shards.get(&shard.id.0);
+    if !record.is_some_and(|record| has_majority(record, |id| reaches(node, NodeId(id)))) {
+        return Some("has no reachable majority");
+    }
+    (!shard.leader().is_some_and(|id| reaches(node, id))).then_some("has no reachable leader")
+}
+
+/// Whether requests of any size get to a node, which may be this one.
+#[must_use]
+pub fn reaches(node: &Node, id: NodeId) -> bool {
+    id == node.id || (node.membership.alive(id) && !node.trials.drop_large_packets.lock().contains(&id))
+}
+
+/// During a move, a majority of the old or of the new replicas is enough.
+pub fn has_majority(shard: &ShardRecord, counts: impl Fn(u64) -> bool) -> bool {
+    let is_majority = |ids: &[u64]| 2 * ids.iter().filter(|id| counts(**id)).count() > ids.len();
+    is_majority(&shard.replicas) || is_majority(&shard.from)
 }

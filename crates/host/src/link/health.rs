@@ -15,6 +15,7 @@ use super::LinkError;
 use parking_lot::Mutex;
 use rustix::net::sockopt;
 use std::io;
+use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::sync::watch;
@@ -70,6 +71,8 @@ pub struct LinkHealth {
     /// Only the latest event matters: `Started` supersedes what was known of earlier incarnations.
     event: watch::Sender<Option<PeerEvent>>,
     failure: Mutex<Option<String>>,
+    /// Where the latest link was established.
+    pub address: Mutex<Option<SocketAddr>>,
 }
 
 impl LinkHealth {

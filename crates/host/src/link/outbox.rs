@@ -570,6 +570,12 @@ impl Peers {
         self.outboxes.read().get(&id)?.health.failure()
     }
 
+    /// The address of the link to a peer, while it is up.
+    #[must_use]
+    pub fn linked_address(&self, id: NodeId) -> Option<std::net::SocketAddr> {
+        *self.outboxes.read().get(&id).filter(|outbox| outbox.is_up())?.health.address.lock()
+    }
+
     /// Whether the link to a peer is up.
     #[must_use]
     pub fn is_up(&self, id: NodeId) -> bool {

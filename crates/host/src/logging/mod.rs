@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   tracing::info!(event = "name", …) ─▶ rate limit ─▶ journal: recent events and lines, at any log level
-//!                                                  └─▶ standard error, if the log level allows
+//!                                                  └─▶ a queue for standard error, if the log level allows
 //! ```
 //!
 //! A line with the field `event` is an event. Its name and fields are stable, and listed in docs/operate/troubleshooting.md. No line holds a key, a value
@@ -11,6 +11,7 @@
 mod escaping;
 pub mod journal;
 pub mod level;
+pub mod output;
 mod rate_limit;
 mod redating;
 
@@ -34,12 +35,14 @@ pub fn init(config: &Logging) {
     let registry = tracing_subscriber::registry().with(level::filter(config.level));
     let registry = registry.with(rate_limit::RateLimit).with(journal::Recorder);
     let result = if human {
-        registry.with(level::AtLevel(escaping::human_layer(std::io::stderr, is_terminal))).try_init()
+        registry.with(level::AtLevel(escaping::human_layer(|| output::Writer, is_terminal))).try_init()
     } else {
-        registry.with(level::AtLevel(escaping::json_layer(std::io::stderr))).try_init()
+        registry.with(level::AtLevel(escaping::json_layer(|| output::Writer))).try_init()
     };
     // It fails if a test has installed a subscriber before, and that one stays.
-    drop(result);
+    if result.is_ok() {
+        output::capture_panics();
+    }
 }
 
 /// Memory and processor time of this process; what cannot be read is 0.

@@ -7,6 +7,7 @@ mod connect;
 mod dns;
 mod guard;
 mod listener;
+pub mod probe;
 mod proxied;
 mod records;
 mod stream;

@@ -35,6 +35,11 @@ impl Stream {
         Stream { socket, remote, session: Some(Box::new(session)), backlog: None, is_unread: false }
     }
 
+    /// Whether it uses TLS.
+    pub fn is_tls(&self) -> bool {
+        self.session.is_some()
+    }
+
     /// The verified certificate that the client presented.
     pub fn client_certificate(&self) -> Option<&Arc<ClientCertificate>> {
         Some(self.session.as_ref()?.watch.as_ref()?.certificate())

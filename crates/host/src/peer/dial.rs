@@ -64,6 +64,7 @@ async fn dial(
                 (log, refused_since) = (RetryLog::default(), None);
                 backoff.reset();
                 outbox.health.set_failure(None);
+                *outbox.health.address.lock() = Some(stream.remote_addr());
                 outbox.set_up(true);
                 tracing::info!(%peer, %address, "link up");
                 node.link_up(peer);

@@ -5,8 +5,8 @@ use super::route::Router;
 use super::witness::{Observer, Witness};
 use crate::bootstrap::{answer_request, cluster_offer, may_request};
 use crate::link::health::{PeerEvent, dead_host_timeout, detect_dead_host, is_dead_host};
-use crate::link::{LinkError, read_hello, warn_on_clock_skew};
-use crate::net::{Listener, Stream};
+use crate::link::{HELLO_TIMEOUT, LinkError, read_hello, warn_on_clock_skew};
+use crate::net::{Listener, Stream, probe};
 use crate::{Node, clock};
 use bytes::BytesMut;
 use cluster::directories::{DirectoryRecord, Testimony};
@@ -82,6 +82,10 @@ async fn serve(
     witness: Option<Arc<Witness>>,
 ) -> Result<(), LinkError> {
     detect_dead_host(stream.socket(), dead_host_timeout(node.config.raft.election_timeout))?;
+    if is_probe(&stream).await? {
+        probe::answer(stream).await;
+        return Ok(());
+    }
     let mut buffer = BytesMut::new();
     let theirs = match read_hello(&mut stream, &mut buffer).await {
         // A port check, or a peer that got through on another address of this node first.
@@ -149,6 +153,16 @@ async fn serve(
     }
 }
 
+/// On a port with TLS, the acceptor has answered the probes.
+async fn is_probe(stream: &Stream) -> Result<bool, LinkError> {
+    if stream.is_tls() {
+        return Ok(false);
+    }
+    let mut first = [0];
+    let peeked = tokio::time::timeout(HELLO_TIMEOUT, stream.socket().peek(&mut first)).await;
+    Ok(peeked.map_err(|_| LinkError::HandshakeTimeout)?.is_ok() && probe::begins_with(first[0]))
+}
+
 /// Makes a connection its peer's latest. The result completes when another one replaces it.
 fn register(node: &Arc<Node>, latest: &Latest, theirs: &Hello) -> oneshot::Receiver<()> {
     let boot = theirs.boot;
@@ -158,6 +172,7 @@ fn register(node: &Arc<Node>, latest: &Latest, theirs: &Hello) -> oneshot::Recei
         node.return_path_down(theirs.node, None);
     }
     if is_new_incarnation {
+        node.membership.note_restart(theirs.node, clock::now());
         node.peers.notify(theirs.node, PeerEvent::Started { boot });
     }
     is_replaced

@@ -1,5 +1,6 @@
 //! The other nodes as this one knows them: who they are, which of them are reachable, and which can lead.
 
+use super::link_history::Outages;
 use crate::mailbox::Wakes;
 use crate::{Node, clock, datadir};
 use cluster::{AdminCommand, Eligibility, PeerMessage};
@@ -28,6 +29,7 @@ pub struct Membership {
     pub(super) liveness: Mutex<Liveness>,
     /// The peers that were logged as unreachable.
     pub(super) logged_suspects: Mutex<BTreeMap<NodeId, Mono>>,
+    pub(super) outages: Mutex<BTreeMap<NodeId, Outages>>,
     /// Notified when a peer becomes unreachable. This node may be the one that is cut off, and miss changes.
     pub(super) peer_unreachable: Notify,
 }
@@ -48,6 +50,7 @@ impl Membership {
             adopting: Mutex::default(),
             liveness: Mutex::new(liveness),
             logged_suspects: Mutex::default(),
+            outages: Mutex::default(),
             peer_unreachable: Notify::new(),
         }
     }
@@ -66,9 +69,14 @@ impl Membership {
 
     fn publish_suspects(&self) {
         let mut suspects = self.others();
-        let liveness = self.liveness.lock();
+        let (liveness, mut outages, now) = (self.liveness.lock(), self.outages.lock(), clock::now());
+        outages.retain(|id, _| suspects.contains(id));
+        for id in &suspects {
+            let is_stopping = || liveness.health(*id, now).eligibility.0 == Eligibility::Ineligible;
+            outages.entry(*id).or_insert_with(|| Outages::new(now)).observe(liveness.alive(*id), is_stopping, now);
+        }
         suspects.retain(|id| !liveness.alive(*id));
-        drop(liveness);
+        drop((liveness, outages));
         self.gateway.set_suspects(suspects);
     }
 }

@@ -8,6 +8,7 @@ mod hosting;
 mod inbox;
 mod leader_jobs;
 mod lifecycle;
+mod link_history;
 mod membership;
 mod memory;
 mod meters;
@@ -25,6 +26,7 @@ mod saver;
 mod tenants;
 mod time;
 mod traces;
+mod trials;
 mod usage;
 mod users;
 mod version;
@@ -35,6 +37,7 @@ pub use health::{Evidence, LogSampler, NodeState};
 pub use hosting::{AdminOutcome, admin_outcome};
 pub use inbox::{HEADROOM_MIN_BYTES, STALL_LIMIT, Step, WorkerInbox};
 pub use lifecycle::{End, Lifecycle};
+pub use link_history::LinkHistory;
 pub use membership::Membership;
 pub(crate) use memory::spare_bytes;
 pub use memory::{Memory, cache_bytes, large_write_bytes};
@@ -99,6 +102,8 @@ pub struct Node {
     pub memory: Memory,
     /// Counters outside the gateway.
     pub meters: meters::Meters,
+    /// What its trials of itself have found.
+    pub trials: trials::Trials,
     /// Traces and slow requests.
     pub tracer: Tracer,
     /// The stage of the shutdown, and the reason for it.
@@ -149,6 +154,7 @@ impl Node {
             calls: Arc::new(Calls::new(shared.clone(), gateway.clone(), peers.clone(), config.raft.election_timeout)),
             relay: relay::Relay::new(shared.clone(), gateway.clone(), peers.clone(), config.raft.lease_reads),
             meters: meters::Meters::default(),
+            trials: trials::Trials::default(),
             saver: saver::Saver::default(),
             tracer: Tracer::new(&config.telemetry, workers.len()),
             lifecycle: Arc::default(),

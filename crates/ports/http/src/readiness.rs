@@ -7,11 +7,11 @@ use axum::Extension;
 use axum::extract::State;
 use axum::http::{StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
-use cluster::{ClusterMap, Eligibility, ShardRecord};
+use cluster::{ClusterMap, Eligibility};
 use config::spelling::resembles;
 use host::Node;
 use host::admin::access::Caller;
-use host::admin::{process_reasons, unready_reasons};
+use host::admin::{has_majority, obstacle, process_reasons, reaches, unready_reasons};
 use node::{RouteTable, ShardHandle};
 use std::sync::Arc;
 use stdx::NodeId;
@@ -78,23 +78,4 @@ fn is_followed(map: &ClusterMap, name: &str) -> bool {
     let standbys = map.restores.values().filter(|restore| restore.standby().is_some());
     let mut followed = standbys.flat_map(|restore| restore.namespaces.keys());
     followed.any(|id| map.namespaces.get(id).is_some_and(|namespace| namespace.name == name))
-}
-
-/// Why a write through this node would fail. An idle leader does not notice the loss of its majority, so replicas are counted too.
-fn obstacle(node: &Node, table: &RouteTable, shard: &ShardHandle) -> Option<&'static str> {
-    let record = table.map.shards.get(&shard.id.0);
-    if !record.is_some_and(|record| has_majority(record, |id| reaches(node, NodeId(id)))) {
-        return Some("has no reachable majority");
-    }
-    (!shard.leader().is_some_and(|id| reaches(node, id))).then_some("has no reachable leader")
-}
-
-fn reaches(node: &Node, id: NodeId) -> bool {
-    id == node.id || node.membership.alive(id)
-}
-
-/// During a move, a majority of the old or of the new replicas is enough.
-fn has_majority(shard: &ShardRecord, counts: impl Fn(u64) -> bool) -> bool {
-    let is_majority = |ids: &[u64]| 2 * ids.iter().filter(|id| counts(**id)).count() > ids.len();
-    is_majority(&shard.replicas) || is_majority(&shard.from)
 }

@@ -67,7 +67,7 @@ fn test(client: &Client, as_json: bool) -> Result<ExitCode, Failure> {
 /// Reads a bare number, or one with a suffix that fits the rule's unit.
 fn threshold_of(client: &Client, rule: &str, text: &str) -> Result<f64, Failure> {
     if let Some(number) = number(text) {
-        return Ok(number);
+        return check_magnitude(client, rule, number).map(|()| number);
     }
     // A change of nothing returns the rule, under any of its names.
     let AlertRule { name, unit, .. } =
@@ -77,6 +77,26 @@ fn threshold_of(client: &Client, rule: &str, text: &str) -> Result<f64, Failure>
     }
     parse_threshold(text, &unit)
         .ok_or_else(|| Failure::usage(format!("the threshold of {name} is a number of {unit}, not {text:?}")))
+}
+
+/// A bare number far from the present threshold was probably meant in another unit. A person is asked for the unit; a script is warned.
+fn check_magnitude(client: &Client, rule: &str, number: f64) -> Result<(), Failure> {
+    const FACTOR_MAX: f64 = 50.0;
+    let letters = |name: &str| name.trim().replace(['-', '_', ' '], "").to_ascii_lowercase();
+    let rules = client.alerts().map(|list| list.rules).unwrap_or_default();
+    let known = rules.into_iter().find(|known| letters(rule).trim_start_matches("polder") == letters(&known.name));
+    let Some(AlertRule { threshold: Some(present), unit, .. }) = known else { return Ok(()) };
+    let is_far = number > present * FACTOR_MAX || number < present / FACTOR_MAX;
+    if !is_far || number <= 0.0 || !matches!(unit.as_str(), "seconds" | "percent") {
+        return Ok(());
+    }
+    let (meant, present) = (render_threshold(number, &unit), render_threshold(present, &unit));
+    let doubt = format!("{number} means {meant}, and the threshold is now {present}");
+    if std::io::IsTerminal::is_terminal(&std::io::stdin()) {
+        return Err(Failure::usage(format!("{doubt}; give a unit, as in 250ms, 100s or 90%")));
+    }
+    eprintln!("warning: {doubt}");
+    Ok(())
 }
 
 fn number(text: &str) -> Option<f64> {

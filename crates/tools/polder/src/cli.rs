@@ -272,6 +272,9 @@ pub struct JoinArgs {
 pub struct StatusArgs {
     #[command(flatten)]
     pub connection: ConnectionArgs,
+    /// Give every shard a row, instead of one for all that are alike in a namespace
+    #[arg(long)]
+    pub shards: bool,
     /// Print JSON
     #[arg(long)]
     pub json: bool,

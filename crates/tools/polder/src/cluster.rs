@@ -23,7 +23,7 @@ pub fn run(args: GroupArgs<ClusterCommand>) -> Result<ExitCode, Failure> {
             .map(|()| Output::done("done; `polder cluster plan` shows the resulting moves\n"))
     };
     let output = match args.command {
-        ClusterCommand::Status => return status::show(client, as_json),
+        ClusterCommand::Status => return status::show(client, as_json, false),
         ClusterCommand::Upgrade(args) => return upgrade::run(client, &args, as_json),
         ClusterCommand::Recover(args) => recover::run(client, &args, as_json)?,
         ClusterCommand::Plan { without } if !without.is_empty() => what_if::run(client, without)?,

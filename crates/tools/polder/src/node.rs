@@ -78,6 +78,8 @@ fn show(status: &Status, id: u64) -> Result<Output, Failure> {
     ];
     let fields = fields.into_iter().chain(node.link_error.iter().map(|error| ("link error", error)));
     let mut lines = align(&fields.map(|(name, value)| row([&name, &or_dash(value)])).collect::<Vec<_>>());
+    let problems = status.problems.iter().filter(|problem| problem.nodes.contains(&id));
+    lines.extend(problems.map(|problem| stdx::escape(&problem.summary).to_string()));
     lines.extend(crate::status::explain(node));
     let mut shards = vec![row([&"shard", &"namespace", &"leader", &"replicas"])];
     shards.extend(hosted(status, id).map(|shard| {

@@ -48,9 +48,12 @@ pub fn serve(mut config: Config) -> ExitCode {
         keep_files_free(&mut config, open_max);
     }
     match server::run(config) {
-        Ok(()) => ExitCode::SUCCESS,
+        Ok(()) => {
+            server::log_output::flush();
+            ExitCode::SUCCESS
+        }
         Err(error) => {
-            eprintln!("polder: {error}");
+            server::log_output::finish_with(&format!("polder: {error}"));
             let code = match error {
                 StartError::Removed => EXIT_REMOVED,
                 StartError::Refused(_) | StartError::Outdated { .. } => EXIT_REFUSED,

@@ -1,9 +1,11 @@
 //! `polder status`: the cluster as one node sees it.
 
+mod tables;
+
 use crate::admin::{self, Failure};
 use crate::cli::{EXIT_FAILED, EXIT_NO_LEADER, StatusArgs, print};
 use crate::cluster::names;
-use crate::table::{add_column, align, or_dash, row};
+use crate::table::counted;
 use api::{Client, Evidence, NodeStatus, ShardStatus, Status};
 use std::collections::BTreeSet;
 use std::process::ExitCode;
@@ -12,11 +14,11 @@ use stdx::{escape, escape_json, show_span};
 
 /// Runs the command.
 pub fn run(args: &StatusArgs) -> Result<ExitCode, Failure> {
-    show(&args.connection.client()?, args.json)
+    show(&args.connection.client()?, args.json, args.shards)
 }
 
 /// Asks one node and prints its view of the cluster.
-pub fn show(client: &Client, as_json: bool) -> Result<ExitCode, Failure> {
+pub fn show(client: &Client, as_json: bool, lists_shards: bool) -> Result<ExitCode, Failure> {
     let body = admin::call(client, Client::status_json)?;
     let not_a_status = |error| {
         Failure::failed(format!(
@@ -25,7 +27,7 @@ pub fn show(client: &Client, as_json: bool) -> Result<ExitCode, Failure> {
         ))
     };
     let status = Status::parse(&body).map_err(not_a_status)?;
-    let text = if as_json { escape_json(&body) } else { render(&status) };
+    let text = if as_json { escape_json(&body) } else { render(&status, lists_shards) };
     print(&format!("{}\n", text.trim_end()));
     Ok(match Leaderless::of(&status).unavailable {
         _ if status.waiting => EXIT_FAILED.into(),
@@ -66,64 +68,30 @@ fn may_have_leader(status: &Status, shard: &ShardStatus) -> bool {
     shard.hosted == Some(false) && 2 * shard.replicas.iter().filter(is_reachable).count() > shard.replicas.len()
 }
 
-/// The status for people.
-fn render(status: &Status) -> String {
+/// The status for people. What is wrong comes first.
+fn render(status: &Status, lists_shards: bool) -> String {
     let (cluster, version) = (escape(&status.cluster), escape(&status.version));
     if status.waiting {
         let reasons: String = status.unready.iter().map(|why| format!("\n    {}", escape(why))).collect();
         return format!("The node (Polder {version}) is waiting for its peers:{reasons}");
     }
-    let mut lines = vec![format!("Cluster {cluster}, as n{} sees it (Polder {version})", status.node), String::new()];
-    let mut nodes = vec![row([&"node", &"state", &"redis", &"cluster", &"http", &"zone", &"shards led"])];
-    for n in &status.nodes {
-        let state = match (n.state.as_str(), n.alive) {
-            ("", _) if n.id == status.node => "alive",
-            ("", Some(true)) => "alive",
-            ("", Some(false)) => "unreachable",
-            ("", None) => "-",
-            (state, _) => state,
-        };
-        let zone = or_dash(&n.zone);
-        let zone = if n.region.is_empty() { zone.to_owned() } else { format!("{}/{zone}", n.region) };
-        nodes.push(row([
-            &format!("n{}", n.id),
-            &state,
-            &n.redis,
-            &n.redis_cluster,
-            &n.http,
-            &zone,
-            &crate::node::led(status, n.id).count(),
-        ]));
-    }
-    if status.nodes.iter().any(|n| !matches!(n.role.as_str(), "" | "all")) {
-        let roles = ["role"].into_iter().chain(status.nodes.iter().map(|n| n.role.as_str()));
-        nodes.iter_mut().zip(roles).for_each(|(cells, role)| cells.splice(1..1, row([&role])).for_each(drop));
-    }
-    lines.extend(align(&nodes));
-    lines.push(String::new());
-    let mut shards = vec![row([&"shard", &"namespace", &"leader", &"term", &"commit", &"applied", &"replicas"])];
-    for s in &status.shards {
-        let none = if may_have_leader(status, s) { "unknown" } else { "none" };
-        let leader = s.leader().map_or(none.to_owned(), |id| format!("n{id}"));
-        let replicas = names('n', &s.replicas);
-        shards.push(row([&format!("s{}", s.id), &s.namespace, &leader, &s.term, &s.commit, &s.applied, &replicas]));
-    }
-    add_column(&mut shards, "site", status.shards.iter().map(|shard| shard.site.clone().unwrap_or_default()));
-    lines.extend(align(&shards));
-    lines.push(String::new());
-    if !status.sites.is_empty() {
-        lines.extend(crate::namespace::sites::render(&status.sites));
-        lines.push(String::new());
-    }
-    lines.push(summary(status));
-    lines.extend(problems(status));
-    lines.join("\n")
+    let sites = (!status.sites.is_empty()).then(|| crate::namespace::sites::render(&status.sites));
+    let sections = [
+        problems(status),
+        vec![format!("Cluster {cluster}, as n{} sees it (Polder {version})", status.node)],
+        tables::nodes(status),
+        tables::shards(status, lists_shards),
+        sites.unwrap_or_default(),
+        vec![summary(status)],
+    ];
+    Vec::from_iter(sections.iter().filter(|lines| !lines.is_empty()).map(|lines| lines.join("\n"))).join("\n\n")
 }
 
 fn problems(status: &Status) -> Vec<String> {
+    let found = status.problems.iter();
+    let mut lines = Vec::from_iter(found.map(|it| format!("{} {}", escape(&it.summary), escape(&it.remedy))));
     let outages = status.site_outages.iter();
-    let mut lines =
-        Vec::from_iter(outages.map(|it| format!("WARNING: {}: {}.", escape(&it.summary), escape(&it.remedy))));
+    lines.extend(outages.map(|it| format!("WARNING: {}: {}.", escape(&it.summary), escape(&it.remedy))));
     lines.extend(status.nodes.iter().flat_map(explain));
     // A node that is not ready has its link errors among the reasons.
     for n in status.nodes.iter().filter(|_| status.unready.is_empty()) {
@@ -131,7 +99,7 @@ fn problems(status: &Status) -> Vec<String> {
             n.link_error.iter().map(|why| format!("n{} cannot reach n{} at {}", status.node, n.id, escape(why))),
         );
     }
-    lines.extend(status.unready.iter().map(|why| format!("n{} is not ready: {}", status.node, escape(why))));
+    lines.extend(folded(&status.unready).iter().map(|why| format!("n{} is not ready: {}", status.node, escape(why))));
     lines.extend(status.differences.iter().map(|how| format!("REPLICAS DIFFERED: {}", escape(how))));
     let tls = status.tls.iter().flat_map(|tls| tls.reload_errors.iter().chain(&tls.warnings));
     lines.extend(status.warnings.iter().chain(tls).map(|warning| format!("WARNING: {}", escape(warning))));
@@ -144,10 +112,28 @@ fn problems(status: &Status) -> Vec<String> {
     lines
 }
 
+/// Reasons that differ only in the shard with which they begin become one.
+fn folded(reasons: &[String]) -> Vec<String> {
+    let mut groups: Vec<(&str, &String, usize)> = Vec::new();
+    for reason in reasons {
+        let after_shard = reason.strip_prefix('s').map(|rest| rest.trim_start_matches(|c: char| c.is_ascii_digit()));
+        let predicate = after_shard.filter(|rest| rest.starts_with(' ')).unwrap_or(reason);
+        match groups.iter_mut().find(|(known, ..)| *known == predicate) {
+            Some((.., more)) => *more += 1,
+            None => groups.push((predicate, reason, 0)),
+        }
+    }
+    let describe = |(_, first, more): (_, &String, _)| match more {
+        0 => first.clone(),
+        more => format!("{first}, like {}", counted(more, "other shard")),
+    };
+    groups.into_iter().map(describe).collect()
+}
+
 fn summary(status: &Status) -> String {
     let namespaces: BTreeSet<_> = status.shards.iter().map(|s| s.namespace.as_str()).collect();
     let down: Vec<_> = status.nodes.iter().filter(|n| n.alive == Some(false)).map(|n| format!("n{}", n.id)).collect();
-    let counted = format!("{} shards in {} namespaces", status.shards.len(), namespaces.len());
+    let total = format!("{} shards in {} namespaces", status.shards.len(), namespaces.len());
     let Leaderless { unavailable, served_elsewhere, unknown } = Leaderless::of(status);
     let counts = [
         (unavailable, "WITHOUT A LEADER"),
@@ -157,7 +143,7 @@ fn summary(status: &Status) -> String {
     let parts = Vec::from_iter(counts.iter().filter(|(n, _)| *n > 0).map(|(n, what)| format!("{n} {what}")));
     let led = if parts.is_empty() { "each with a leader".to_owned() } else { parts.join(", ") };
     let missing = if down.is_empty() { String::new() } else { format!("; unreachable: {}", down.join(", ")) };
-    format!("{counted}, {led}{missing}")
+    format!("{total}, {led}{missing}")
 }
 
 /// One line for each thing that is wrong with a node.
@@ -199,12 +185,12 @@ s3     cluster    none    1     1       1        n1 n2
 
 3 shards in 2 namespaces, 1 WITHOUT A LEADER; unreachable: n1";
         let mut status = Status::parse(BODY).unwrap();
-        assert_eq!(render(&status), expected);
+        assert_eq!(render(&status, false), expected);
         status.differences.push("s3: n1 differed".to_owned());
-        assert_eq!(render(&status), format!("{expected}\nREPLICAS DIFFERED: s3: n1 differed"));
+        assert_eq!(render(&status, false), format!("REPLICAS DIFFERED: s3: n1 differed\n\n{expected}"));
         (status.level, status.knows) = (1, 2);
         let unfinished = "An upgrade is not finished (cluster version 1 of 2): see `polder cluster upgrade`.";
-        assert!(render(&status).ends_with(unfinished));
+        assert_eq!(render(&status, false).lines().nth(1), Some(unfinished));
     }
 
     #[test]
@@ -213,7 +199,7 @@ s3     cluster    none    1     1       1        n1 n2
             {"id": 2, "state": "slow", "alive": true, "evidence": [
                 {"state": "slow", "why": "a round trip to it takes 80 ms (bound 50)", "by": [1, 3], "seconds": 75},
                 {"state": "draining", "why": "it still holds 3 replicas (bound 0)"}]}]}"#;
-        let shown = render(&Status::parse(body).unwrap());
+        let shown = render(&Status::parse(body).unwrap(), false);
         for line in [
             "n1    alive ",
             "n2    slow ",
@@ -228,8 +214,30 @@ s3     cluster    none    1     1       1        n1 n2
     fn names_the_address_that_a_node_cannot_reach() {
         let body = r#"{"node": 1, "nodes": [{"id": 2, "link_error": "b:8379: connection timed out"}]}"#;
         assert!(
-            render(&Status::parse(body).unwrap()).ends_with("\nn1 cannot reach n2 at b:8379: connection timed out")
+            render(&Status::parse(body).unwrap(), false)
+                .starts_with("n1 cannot reach n2 at b:8379: connection timed out\n")
         );
+    }
+
+    #[test]
+    fn leads_with_the_cause_and_folds_shards_that_are_alike() {
+        let mut status = Status::parse(BODY).unwrap();
+        let (led, leaderless) = (status.shards[1].clone(), status.shards[2].clone());
+        status.shards.extend([ShardStatus { id: 4, leader: Some(1), ..led }, ShardStatus { id: 5, ..leaderless }]);
+        status.unready = ["s3 has no known leader", "s5 has no known leader", "so on"].map(String::from).into();
+        status.problems =
+            vec![api::Problem { summary: "It\nis bad.".into(), remedy: "Mend it.".into(), ..Default::default() }];
+        let shown = render(&status, false);
+        let problems = "It\\nis bad. Mend it.\nn2 is not ready: s3 has no known leader, like 1 other shard\nn2 is not ready: so on\n\n";
+        assert!(shown.starts_with(problems), "{shown}");
+        let shards = "\
+shard  namespace  leader  term  commit  applied  replicas
+s0     system     n2      3     8       7        n1 n2
+2 ×    cluster    n1 n2   -     -       -        n1 n2
+2 ×    cluster    none    -     -       -        n1 n2
+";
+        assert!(shown.contains(shards), "{shown}");
+        assert_eq!(render(&status, true).matches(" cluster    ").count(), 1 + 4, "the heading, and each shard");
     }
 
     #[test]

@@ -122,6 +122,8 @@ impl Feature {
     pub const ReplacementTokens: Feature = Feature::Version26;
     /// A recovery makes a leaving site serve again. An earlier release would end its next removal before it has passed on its writes.
     pub const ReturningSites: Feature = Feature::Version26;
+    /// Link probes, canaries, health reports, and their alerts.
+    pub const Trials: Feature = Feature::Version26;
     /// Followers serve linearizable reads, because no leader's reads lag behind the commits that it has announced.
     pub const FollowerReads: Feature = Feature::Version26;
     /// The messages, faults and the alert that name the leaderless shard or the stuck transaction that a request waits for.

@@ -32,6 +32,7 @@ pub enum Route<'a> {
 
     // The leader evaluates these like commands.
     Ping,
+    Echo(&'a Bytes),
     Handoff(&'a Handoff),
     Erasure(&'a Bytes),
     Audit(&'a Bytes),
@@ -61,6 +62,7 @@ pub fn route(control: &Control, layout: Layout) -> Route<'_> {
         Control::Handoff(handoff) => Route::Handoff(handoff),
         Control::Check(step) => Route::Check(step),
         Control::Ping => Route::Ping,
+        Control::Echo(payload) => Route::Echo(payload),
         Control::Validate(_) => Route::Validate,
         Control::Erasure(message) => Route::Erasure(&message.0),
         Control::Restore(message) if !is_system => Route::Restore(message),

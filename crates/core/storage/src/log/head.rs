@@ -36,7 +36,7 @@ impl Head {
         let name = Name::Head(sequence).text();
         let renamed = self.0.is_some_and(|old| disk.rename(&Name::Head(old).text(), &name).is_ok());
         if renamed || disk.open(&name, true).is_ok() {
-            disk.sync_directory().map_err(|_| LogError::Poisoned)?;
+            disk.sync_directory().map_err(LogError::poisoned)?;
             self.0 = Some(sequence);
         }
         Ok(())

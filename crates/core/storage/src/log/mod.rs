@@ -232,9 +232,9 @@ pub enum LogError {
     /// The disk is full. Nothing was written, and the log accepts writes again once space is freed.
     #[error("the log's disk is full")]
     Full,
-    /// A write or sync failed earlier. The disk's contents are unknown, so this process must stop.
-    #[error("the log failed to write earlier and is stopped")]
-    Poisoned,
+    /// A write or sync has failed with this error. The disk's contents are unknown, so this process must stop.
+    #[error("{0}")]
+    Poisoned(String),
     /// An operating system error.
     #[error("log {operation}: {text}")]
     Io {
@@ -283,6 +283,10 @@ pub enum LogError {
 }
 
 impl LogError {
+    pub(crate) fn poisoned(error: std::io::Error) -> LogError {
+        LogError::Poisoned(format!("a write or sync failed: {error}"))
+    }
+
     pub(crate) fn io(operation: &'static str) -> impl Fn(io::Error) -> LogError {
         move |e| LogError::Io { operation, kind: e.kind(), text: e.to_string() }
     }

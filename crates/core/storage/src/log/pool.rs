@@ -247,10 +247,10 @@ impl<D: Disk> Files<D> {
             let _ = self.disk.remove(&name);
             return Err(full_or(e, "write a segment's header"));
         }
-        file.sync().map_err(|_| LogError::Poisoned)?;
+        file.sync().map_err(LogError::poisoned)?;
         let target = Name::Segment(sequence).text();
         self.disk.rename(&name, &target).map_err(LogError::io("name a segment"))?;
-        self.disk.sync_directory().map_err(|_| LogError::Poisoned)?;
+        self.disk.sync_directory().map_err(LogError::poisoned)?;
         Ok(NewSegment { file, length: header.length })
     }
 
@@ -274,7 +274,7 @@ impl<D: Disk> Files<D> {
             }
         }
         // Only a durable renaming makes a file safe to overwrite: otherwise it could come back under its old name.
-        self.disk.sync_directory().map_err(|_| LogError::Poisoned)?;
+        self.disk.sync_directory().map_err(LogError::poisoned)?;
         self.pool.lock().spare.extend(recycled);
         Ok(())
     }

@@ -235,6 +235,6 @@ impl<D: Disk> LogWriter<D> {
         done.segments = freed.len() as u32;
         done.bytes = freed.iter().map(|segment| segment.length).sum();
         let freeing = self.files.free(&freed, self.key(), self.purge_below);
-        freeing.map_err(|e| if e == LogError::Poisoned { self.poison() } else { e })
+        freeing.map_err(|e| if matches!(e, LogError::Poisoned(_)) { self.poison(e) } else { e })
     }
 }

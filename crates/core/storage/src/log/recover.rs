@@ -85,7 +85,7 @@ pub(crate) fn open<D: Disk>(disk: D, options: LogOptions, keys: Arc<dyn Keys>) -
     // The previous process may have crashed, or failed to sync, after it wrote the rounds that were just read as valid.
     let newest = &segments[&last];
     rewrite_range(&*newest.file, scan.synced.max(SEGMENT_HEADER_BYTES), tail)?;
-    newest.file.sync().map_err(|_| LogError::Poisoned)?;
+    newest.file.sync().map_err(LogError::poisoned)?;
     tidy(&files, &mut segments, base, last, active, &mut replay)?;
 
     let newest = &segments[&last];

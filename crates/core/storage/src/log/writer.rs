@@ -83,7 +83,7 @@ pub struct LogWriter<D: Disk> {
     pub(crate) purge_below: u32,
     /// Tails as they were before the round being encoded.
     undo: Vec<(ShardId, Option<Tail>)>,
-    poisoned: bool,
+    poison: Option<LogError>,
 }
 
 /// The rollback point of a round that is not yet written.
@@ -118,7 +118,7 @@ impl<D: Disk> LogWriter<D> {
             purge_id: None,
             purge_below: 0,
             undo: Vec::new(),
-            poisoned: false,
+            poison: None,
         }
     }
 
@@ -150,11 +150,11 @@ impl<D: Disk> LogWriter<D> {
     pub fn sync(&mut self) -> Result<(), LogError> {
         self.check()?;
         if self.current.synced < self.current.tail {
-            self.current.file.sync().map_err(|_| self.poison())?;
+            self.current.file.sync().map_err(|e| self.poison(LogError::poisoned(e)))?;
             self.current.synced = self.current.tail;
         }
         if self.current.synced > SEGMENT_HEADER_BYTES {
-            self.head.advance(&*self.files.disk, self.current.sequence).map_err(|_| self.poison())?;
+            self.head.advance(&*self.files.disk, self.current.sequence).map_err(|e| self.poison(e))?;
         }
         if !self.pending.is_empty() {
             let mut index = self.shared.write();
@@ -233,12 +233,12 @@ impl<D: Disk> LogWriter<D> {
     }
 
     pub(crate) fn check(&self) -> Result<(), LogError> {
-        if self.poisoned { Err(LogError::Poisoned) } else { Ok(()) }
+        self.poison.clone().map_or(Ok(()), Err)
     }
 
-    pub(crate) fn poison(&mut self) -> LogError {
-        self.poisoned = true;
-        LogError::Poisoned
+    /// Stops the log. Every later call fails with this cause.
+    pub(crate) fn poison(&mut self, cause: LogError) -> LogError {
+        self.poison.insert(LogError::Poisoned(cause.to_string())).clone()
     }
 
     fn control_bytes(&self) -> u64 {
@@ -266,10 +266,11 @@ impl<D: Disk> LogWriter<D> {
         let sequence = self.current.sequence.checked_add(1).ok_or(LogError::Invalid("segment numbers are used up"))?;
         let key = self.key();
         let made = self.files.create(sequence, self.current.tail, bytes, need == Need::Entries, key);
-        let NewSegment { file, length } = made.map_err(|e| if e == LogError::Poisoned { self.poison() } else { e })?;
+        let NewSegment { file, length } =
+            made.map_err(|e| if matches!(e, LogError::Poisoned(_)) { self.poison(e) } else { e })?;
         // The next segment's first commit proves to recovery that this one is complete.
         if self.current.synced < self.current.tail {
-            self.current.file.sync().map_err(|_| self.poison())?;
+            self.current.file.sync().map_err(|e| self.poison(LogError::poisoned(e)))?;
         }
         let file = Arc::new(file);
         let seed = format::seed(self.files.options.identity, sequence);
@@ -316,7 +317,7 @@ impl<D: Disk> LogWriter<D> {
                 self.roll_back(&mark);
                 Err(LogError::Full)
             }
-            Err(_) => Err(self.poison()),
+            Err(e) => Err(self.poison(e)),
         }
     }
 

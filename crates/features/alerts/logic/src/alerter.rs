@@ -190,7 +190,8 @@ impl Alerter {
         let mut changes = Vec::from_iter(self.evaluation.is_none().then_some(Change::TookOver));
         let mut evaluation = self.evaluation.take().unwrap_or_default();
         (evaluation.last_round, evaluation.is_published) = (cx.now, false);
-        let cluster = Cluster::new(cx.topology, reports.iter().map(|r| (r.rank.node, &r.facts)).collect());
+        let cluster =
+            Cluster::new(self.rank.node, cx.topology, reports.iter().map(|r| (r.rank.node, &r.facts)).collect());
         let mut verdicts = BTreeMap::new();
         for (rule, settings) in Rule::all().map(|rule| (rule, cx.policy.settings(rule))).filter(|(_, s)| s.enabled) {
             verdicts.extend(cluster.evaluate(rule, settings.threshold.unwrap_or(0.0)));

@@ -1,6 +1,7 @@
 //! The rules' conditions, as pure functions of the facts.
 
-use crate::{Alert, Facts, Rule, Shard, Topology};
+use crate::{Alert, Facts, Rule, Shard, Topology, health};
+use diagnosis::Problem;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -43,12 +44,14 @@ pub(crate) struct Cluster<'a> {
     facts: BTreeMap<u64, &'a Facts>,
     /// The nodes that reported, and those that they reach.
     up: BTreeSet<u64>,
+    problems: Vec<Problem>,
 }
 
 impl<'a> Cluster<'a> {
-    pub fn new(topology: &'a Topology, facts: BTreeMap<u64, &'a Facts>) -> Cluster<'a> {
-        let up = facts.keys().chain(facts.values().flat_map(|facts| &facts.reaches)).copied().collect();
-        Cluster { topology, facts, up }
+    pub fn new(evaluator: u64, topology: &'a Topology, facts: BTreeMap<u64, &'a Facts>) -> Cluster<'a> {
+        let reached = facts.values().flat_map(|it| it.reaches.iter().copied().chain(health::behind_black_hole(it)));
+        let up = facts.keys().copied().chain(reached).collect();
+        Cluster { topology, problems: health::diagnose(evaluator, topology, &facts), facts, up }
     }
 
     /// The verdict on each alert of a rule.
@@ -58,7 +61,12 @@ impl<'a> Cluster<'a> {
             let verdict = |node| self.facts.get(&node).map_or(Verdict::Unknown, |facts| judge(node, facts, threshold));
             self.topology.nodes().map(|node| (Alert { rule, node: Some(node) }, verdict(node))).collect()
         };
+        let of_problems = |judge: fn(u64, &[Problem]) -> Verdict| {
+            self.topology.nodes().map(|node| (Alert { rule, node: Some(node) }, judge(node, &self.problems))).collect()
+        };
         match rule {
+            Rule::NodeDegraded => of_problems(health::degraded),
+            Rule::LogStalled => of_problems(health::log_stalled),
             Rule::NodeDown => {
                 let down = |node: u64| verdict(!self.up.contains(&node), || format!("Node {node} is unreachable."));
                 self.topology.members.iter().map(|node| (Alert { rule, node: Some(*node) }, down(*node))).collect()
@@ -311,7 +319,7 @@ mod tests {
         let mut reports: Reports = (1..=3).map(|node| (node, Facts::default())).collect();
         first(&mut reports).leads.insert(7);
         change(&mut topology, &mut reports);
-        let cluster = Cluster::new(&topology, reports.iter().map(|(node, facts)| (*node, facts)).collect());
+        let cluster = Cluster::new(1, &topology, reports.iter().map(|(node, facts)| (*node, facts)).collect());
         let verdicts = Rule::all().flat_map(|rule| cluster.evaluate(rule, rule.defaults().threshold.unwrap_or(0.0)));
         let holding = verdicts.filter_map(|(_, verdict)| if let Verdict::Holds(s) = verdict { Some(s) } else { None });
         assert_eq!(holding.collect::<Vec<_>>(), expected);
@@ -336,6 +344,16 @@ mod tests {
     }
 
     #[test]
+    fn a_node_behind_a_black_hole_blames_only_itself() {
+        let alone = |_: &mut Topology, reports: &mut Reports| {
+            let link = diagnosis::Link { state: diagnosis::LinkState::DropsLargePackets, ..Default::default() };
+            let health = diagnosis::Report { links: [(2, link.clone()), (3, link)].into(), ..Default::default() };
+            *reports = [(1, Facts { health: Some(health), ..Facts::default() })].into();
+        };
+        check(alone, &["Node 1 has links that drop large packets, as with a wrong MTU."]);
+    }
+
+    #[test]
     fn a_stuck_transaction_is_named_with_its_coordinator() {
         let prepared = |seconds| vec![crate::Prepared { shard: 7, coordinator: 9, seconds }];
         check(|_, reports| first(reports).prepared = prepared(29), &[]);
@@ -356,7 +374,7 @@ mod tests {
     fn a_minority_does_not_clear_the_error_rate() {
         let (topology, idle) = (Topology { members: [1, 2, 3].into(), ..Topology::default() }, Facts::default());
         let verdict = |reported: u64| {
-            let cluster = Cluster::new(&topology, (1..=reported).map(|node| (node, &idle)).collect());
+            let cluster = Cluster::new(1, &topology, (1..=reported).map(|node| (node, &idle)).collect());
             cluster.error_rate(5.0)
         };
         assert_eq!([verdict(1), verdict(2)], [Verdict::Unknown, Verdict::Clear]);

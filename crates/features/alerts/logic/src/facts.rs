@@ -57,6 +57,9 @@ pub struct Facts {
     /// The oldest prepared transaction of each shard that it leads.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub prepared: Vec<Prepared>,
+    /// The results of its trials.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub health: Option<diagnosis::Report>,
 }
 
 /// A transaction that has locked keys of a shard, and waits for its decision.

@@ -19,6 +19,7 @@ mod alerter;
 mod credentials;
 mod evaluate;
 mod facts;
+mod health;
 mod ledger;
 mod notification;
 mod rule;

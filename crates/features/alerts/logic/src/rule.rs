@@ -10,6 +10,8 @@ use std::time::Duration;
 pub enum Rule {
     /// No node reaches a member.
     NodeDown,
+    /// A node or a link is half broken.
+    NodeDegraded,
     /// Shards have no leader or no majority.
     ShardUnavailable,
     /// Shards have fewer intact replicas than they should.
@@ -56,6 +58,8 @@ pub enum Rule {
     ConnectionLimit,
     /// A task of a node has panicked.
     TaskFailed,
+    /// Nothing reads a node's standard error.
+    LogStalled,
     /// A namespace or a user has nearly reached a quota.
     QuotaNearlyReached,
     /// Namespaces have spent most of their monthly budget.
@@ -116,6 +120,16 @@ const ROWS: &[Row] = &[
         is_per_node: true,
         description: "A node other than a gateway is unreachable.",
         remedy: "Start the node or repair its network; `polder status` shows the link error. If it is gone for good, replace it.",
+    },
+    Row {
+        rule: Rule::NodeDegraded,
+        name: "node-degraded",
+        severity: Severity::Critical,
+        threshold: None,
+        for_seconds: 2,
+        is_per_node: true,
+        description: "A node keeps failing the trials of its links, its requests or its disk, or has stopped on an error.",
+        remedy: "The first lines of `polder status` name the cause and its remedy.",
     },
     Row {
         rule: Rule::ShardUnavailable,
@@ -346,6 +360,16 @@ const ROWS: &[Row] = &[
         is_per_node: true,
         description: "In the last 15 minutes, a bug ended one of a node's requests or restarted one of its jobs.",
         remedy: "Report the panic's message from the node's standard error. If it repeats, restart the node.",
+    },
+    Row {
+        rule: Rule::LogStalled,
+        name: "log-stalled",
+        severity: Severity::Warning,
+        threshold: None,
+        for_seconds: 0,
+        is_per_node: true,
+        description: "Nothing reads a node's standard error. The node serves on, and drops log lines.",
+        remedy: "Restart the program that reads it. `polder events` still shows the node's recent events.",
     },
     Row {
         rule: Rule::QuotaNearlyReached,

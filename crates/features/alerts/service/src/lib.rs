@@ -11,14 +11,21 @@ pub use diagnostics::Diagnostics;
 use api::Operation::*;
 use evaluator::Alerts;
 use feature_backup::Backups;
+use feature_health::Health;
 use feature_tenants::Meter;
 use host::Node;
 use host::admin::Routes;
 use std::sync::Arc;
 
 /// Starts the feature, and registers what it adds to the admin port. Needs the runtime's context.
-pub fn start(node: &Arc<Node>, backups: &Arc<Backups>, meter: &Arc<Meter>, routes: &mut Routes) -> Arc<Diagnostics> {
-    let alerts = Alerts::start(node, backups, meter, diagnostics::saved_ledger(node));
+pub fn start(
+    node: &Arc<Node>,
+    backups: &Arc<Backups>,
+    meter: &Arc<Meter>,
+    health: &Arc<Health>,
+    routes: &mut Routes,
+) -> Arc<Diagnostics> {
+    let alerts = Alerts::start(node, backups, meter, health, diagnostics::saved_ledger(node));
     let mut add = routes.with(&alerts);
     add.json(ListAlerts, async |alerts, _| Ok(routes::list(&alerts)));
     add.json(UpdateAlertRule, async |alerts, request| {

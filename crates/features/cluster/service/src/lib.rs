@@ -24,6 +24,7 @@ use api::Operation::*;
 use api::{Command, ReplicaLogs};
 use cluster::{AdminCommand, SiteChange};
 use feature_backup::Backups;
+use feature_health::Health;
 use host::admin::access::access_of;
 use host::admin::{Routes, encoded_json};
 use host::control::{commands, namespaces};
@@ -34,7 +35,7 @@ use std::sync::Arc;
 static STATUS: Json<(), api::Status> = Json::new("status");
 
 /// Starts the feature, and registers what it adds to the admin port. Needs the runtime's context.
-pub fn start(node: &Arc<Node>, backups: &Arc<Backups>, routes: &mut Routes) {
+pub fn start(node: &Arc<Node>, backups: &Arc<Backups>, health: &Arc<Health>, routes: &mut Routes) {
     node.calls.serve_call(node, &STATUS, async |node, _, ()| status::status(&node));
     node.calls.serve_call(node, &damage::CALL, |node, _, ()| damage::report(node));
     node.calls.serve_call(node, &locks::CALL, async |node, _, ()| locks::report(&node));
@@ -44,11 +45,11 @@ pub fn start(node: &Arc<Node>, backups: &Arc<Backups>, routes: &mut Routes) {
     sites::start(node);
     shared_settings::start(backups);
 
-    let mut add = routes.with(node);
-    add.json(GetStatus, async |node, _| {
-        let sites = host::control::sites::gather(&node, |_| true).await;
-        Ok(api::Status { sites, ..status::status(&node) })
+    routes.with(&(node.clone(), health.clone())).json(GetStatus, async |(node, health), _| {
+        let (sites, diagnosis) = tokio::join!(host::control::sites::gather(&node, |_| true), health.diagnose());
+        Ok(status::with_diagnosis(api::Status { sites, ..status::status(&node) }, diagnosis))
     });
+    let mut add = routes.with(node);
     add.json(GetClusterStats, async |node, request| Ok(stats::gather(&node, &request.scope()).await));
     add.response(GetMap, async |node, _| Ok(encoded_json(node.shared.table().map.to_json())));
     add.json(GetPlan, async |node, _| Ok(placement::current_plan(&node).await));

@@ -1,11 +1,16 @@
 //! The cluster as this node sees it.
 
-use api::{CertificateStatus, NodeStatus, ShardStatus, Status, TlsStatus};
+use api::{CertificateStatus, LinkStatus, NodeReport, NodeStatus, ShardStatus, Status, TlsStatus};
+use diagnosis::{Cause, Link, Problem, Report};
+use feature_health::Diagnosis;
 use host::admin::unready_reasons;
 use host::{Evidence, Node, NodeState, VERSION, clock, redundancy};
 use std::collections::BTreeMap;
 use stdx::NodeId;
 
+/// The state of a node whose heartbeats show no fault, but whose trials do.
+const DEGRADED: &str = "degraded";
+const NO_INODES: &str = "its disk has no free inodes";
 const STANDBY: &str = "the cluster is a standby, and serves no clients; `polder backup restore --list` shows its lag";
 
 pub fn status(node: &Node) -> Status {
@@ -29,6 +34,7 @@ pub fn status(node: &Node) -> Status {
             state: NodeState::of(&evidence).name().to_owned(),
             evidence: evidence.into_iter().map(describe).collect(),
             link_error: node.peers.link_error(NodeId(*id)),
+            report: None,
         }
     });
     let shards = table.shards.values().filter_map(|s| {
@@ -58,6 +64,7 @@ pub fn status(node: &Node) -> Status {
         knows: node.config.cluster_version_max.0,
         ready: unready.is_empty(),
         unready,
+        problems: Vec::new(),
         differences: node.replicas.differences().into_iter().map(|(shard, how)| format!("{shard}: {how}")).collect(),
         warnings: too_few_replicas.into_iter().chain(standby).chain(port_errors).collect(),
         nodes: nodes.collect(),
@@ -66,6 +73,49 @@ pub fn status(node: &Node) -> Status {
         site_outages: host::control::outages::of_sites(node),
         tls: Some(tls_status(node)),
     }
+}
+
+/// Adds what all nodes have found by their trials.
+pub fn with_diagnosis(mut status: Status, Diagnosis { mut reports, problems }: Diagnosis) -> Status {
+    let of_nodes = || problems.iter().filter(|problem| problem.peer.is_none());
+    // The heartbeats of a node with faulty links make its peers look cut off too.
+    let are_cuts_explained =
+        of_nodes().any(|problem| problem.cause.is_of_links()) && of_nodes().count() == problems.len();
+    for node in &mut status.nodes {
+        node.report = reports.remove(&node.id).map(describe_report);
+        let own =
+            of_nodes().find(|it| it.node == node.id && !matches!(it.cause, Cause::Unreachable | Cause::LogStalled));
+        if own.is_none() && are_cuts_explained && node.state == NodeState::CutOff.name() {
+            node.evidence.retain(|evidence| evidence.state != node.state);
+            node.state = node.evidence.first().map_or(NodeState::Alive.name().to_owned(), |other| other.state.clone());
+        }
+        if own.is_some_and(|problem| problem.cause == Cause::NoInodes) {
+            node.evidence.iter_mut().filter(|it| it.state == NodeState::Full.name()).for_each(|full| {
+                *full = api::Evidence { why: NO_INODES.to_owned(), value: None, bound: None, ..full.clone() };
+            });
+        }
+        if own.is_some() && node.state == NodeState::Alive.name() {
+            DEGRADED.clone_into(&mut node.state);
+        }
+    }
+    let describe = |problem: &Problem| api::Problem {
+        nodes: problem.nodes().collect(),
+        cause: problem.cause.name().to_owned(),
+        summary: problem.summary.clone(),
+        remedy: problem.cause.remedy().to_owned(),
+    };
+    Status { problems: problems.iter().map(describe).collect(), ..status }
+}
+
+fn describe_report(Report { version, uptime_seconds, cpu_percent, disk, links, .. }: Report) -> NodeReport {
+    let link = |(to, link): (u64, Link)| LinkStatus {
+        to,
+        state: link.state.name().to_owned(),
+        round_trip_us: link.round_trip_us,
+    };
+    let (disk_used_bytes, disk_free_bytes) = disk.map(|disk| (disk.used_bytes, disk.free_bytes)).unzip();
+    let links = links.into_iter().map(link).collect();
+    NodeReport { version, uptime_seconds, cpu_percent, disk_used_bytes, disk_free_bytes, links }
 }
 
 fn tls_status(node: &Node) -> TlsStatus {

@@ -3,7 +3,7 @@
 use super::Secure;
 use super::pending::Slot;
 use super::refusals::{Reason, answer_plain_text, linger};
-use crate::net::Stream;
+use crate::net::{Stream, probe};
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -34,7 +34,7 @@ impl Acceptor {
         if is_peer { &self.secure.pending_peers } else { &self.secure.pending_clients }.admit().await
     }
 
-    /// `None` if the connection was refused, which is logged, or ended before it sent anything.
+    /// `None` if the connection was refused, which is logged, was a link probe, or ended before it sent anything.
     pub async fn accept(&self, mut socket: TcpStream, remote: SocketAddr, slot: &mut Slot) -> Option<Stream> {
         let deadline = Instant::now() + HANDSHAKE_TIMEOUT;
         let mut first = [0];
@@ -42,6 +42,10 @@ impl Acceptor {
             // A port check.
             Ok(Ok(0) | Err(_)) => None,
             Ok(Ok(_)) if first == [HANDSHAKE_RECORD] => self.handshake(socket, remote, deadline, slot).await,
+            Ok(Ok(_)) if self.service == Service::Peer && probe::begins_with(first[0]) => {
+                let _ = within(deadline, slot, probe::answer(socket)).await;
+                None
+            }
             // A TLS client speaks at once. A plain one may open its connection long before it needs it.
             _ if self.allows_plain => {
                 self.secure.plain_connections.fetch_add(1, Relaxed);

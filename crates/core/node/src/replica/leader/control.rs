@@ -18,6 +18,7 @@ impl<R: Clone> Leader<R> {
         let evaluated = match route {
             // An acknowledgement that had to queue is from before this term.
             Route::Ping | Route::PartAck(_) => return Ok(Outcome::Read(Reply::OK)),
+            Route::Echo(payload) => return Ok(Outcome::Read(Reply::Bulk(payload.clone()))),
             Route::Cut(step) => return Ok(Outcome::Read(self.cuts.confirm(step, cx.state))),
             Route::Handoff(handoff) => {
                 let reply =

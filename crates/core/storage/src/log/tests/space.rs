@@ -104,11 +104,15 @@ fn a_failed_sync_is_final() {
     let (mut writer, reader, _) = open(&disk);
     write(&mut writer, vec![entries(1, 1, 1, 5, 50)]).unwrap();
     disk.fail_syncs(1);
-    assert_eq!(write(&mut writer, vec![entries(1, 1, 6, 6, 50)]), Err(LogError::Poisoned));
+    assert!(
+        matches!(write(&mut writer, vec![entries(1, 1, 6, 6, 50)]), Err(LogError::Poisoned(why)) if why.starts_with("a write or sync failed: "))
+    );
     assert_eq!(reader.last_index(shard(1)), 5, "what was not synced is not seen");
-    assert_eq!(writer.sync(), Err(LogError::Poisoned));
-    assert_eq!(writer.append(&WriteSet::default()), Err(LogError::Poisoned));
-    assert_eq!(writer.reclaim(), Err(LogError::Poisoned));
+    assert!(matches!(writer.sync(), Err(LogError::Poisoned(why)) if why.starts_with("a write or sync failed: ")));
+    assert!(
+        matches!(writer.append(&WriteSet::default()), Err(LogError::Poisoned(why)) if why.starts_with("a write or sync failed: "))
+    );
+    assert!(matches!(writer.reclaim(), Err(LogError::Poisoned(why)) if why.starts_with("a write or sync failed: ")));
     assert_eq!(reader.entries(shard(1), 1, 9, u64::MAX).unwrap().len(), 5);
 }
 
@@ -128,9 +132,13 @@ fn a_failed_write_is_final() {
     let disk = MemDisk::new();
     let (mut writer, _, _) = open(&disk);
     disk.fail_writes("00000001.log", 0..u64::MAX);
-    assert_eq!(write(&mut writer, vec![entries(1, 1, 1, 1, 50)]), Err(LogError::Poisoned));
+    assert!(
+        matches!(write(&mut writer, vec![entries(1, 1, 1, 1, 50)]), Err(LogError::Poisoned(why)) if why.starts_with("a write or sync failed: "))
+    );
     disk.heal();
-    assert_eq!(writer.append(&WriteSet::default()), Err(LogError::Poisoned));
+    assert!(
+        matches!(writer.append(&WriteSet::default()), Err(LogError::Poisoned(why)) if why.starts_with("a write or sync failed: "))
+    );
 }
 
 #[test]

@@ -120,6 +120,7 @@ impl Alerts {
             quotas: self.fullest_quotas(),
             sites: self.site_lags(),
             prepared: self.prepared_transactions(),
+            health: self.health.is_supported().then(|| self.health.report()),
             // Earlier releases cannot read a ledger that has the alerts on these.
             ..if table.map.cluster_version.allows(Feature::AccidentAlerts) {
                 self.accident_facts()

@@ -10,6 +10,7 @@ use alerts::{Alert, Alerter, Change, Context, Ledger, Policy, Poll, Rank, Receiv
 use cluster::{AlertPolicy, Feature};
 use facts::Measurements;
 use feature_backup::Backups;
+use feature_health::Health;
 use feature_tenants::Meter;
 use host::{Json, Node, clock, tasks};
 use parking_lot::Mutex;
@@ -30,6 +31,7 @@ pub struct Alerts {
     pub node: Arc<Node>,
     backups: Arc<Backups>,
     meter: Arc<Meter>,
+    health: Arc<Health>,
     /// The deterministic part.
     pub alerter: Mutex<Alerter>,
     /// One for each receiver.
@@ -42,7 +44,13 @@ pub struct Alerts {
 }
 
 impl Alerts {
-    pub(super) fn start(node: &Arc<Node>, backups: &Arc<Backups>, meter: &Arc<Meter>, ledger: Ledger) -> Arc<Alerts> {
+    pub(super) fn start(
+        node: &Arc<Node>,
+        backups: &Arc<Backups>,
+        meter: &Arc<Meter>,
+        health: &Arc<Health>,
+        ledger: Ledger,
+    ) -> Arc<Alerts> {
         let (config, settings) = (&node.config, &node.config.alerts);
         let receivers: Vec<Receiver> = settings.receivers.iter().map(|receiver| receiver.kind).collect();
         let rank = Rank { lacks_receivers: receivers.is_empty(), is_gateway: config.is_gateway(), node: config.node.0 };
@@ -52,6 +60,7 @@ impl Alerts {
             node: node.clone(),
             backups: backups.clone(),
             meter: meter.clone(),
+            health: health.clone(),
             alerter: Mutex::new(Alerter::new(rank, &receivers, takeover, ledger, clock::now())),
             senders: settings.receivers.iter().map(|receiver| Arc::new(Sender::new(receiver, config))).collect(),
             overflowed: AtomicU64::new(0),

@@ -1,0 +1,97 @@
+//! Blames broken links on the fewest nodes. A node is at fault if several of its links are; otherwise the link is named.
+
+use crate::{Cause, LinkState, Problem, Reports};
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The faulty links between running nodes, by their two ends in ascending order.
+type Faults = BTreeMap<[u64; 2], Cause>;
+
+pub(crate) fn diagnose(reports: &Reports<'_>) -> Vec<Problem> {
+    let mut problems = restarting_or_isolated(reports);
+    let blamed: BTreeSet<u64> = problems.iter().map(|problem| problem.node).collect();
+    let mut faults = faults(reports);
+    faults.retain(|ends, _| !ends.iter().any(|end| blamed.contains(end)));
+    while let Some(node) = most_suspect(reports, &faults) {
+        let (own, rest): (Faults, Faults) = faults.into_iter().partition(|(ends, _)| ends.contains(&node));
+        problems.extend(own.into_values().min().map(|cause| of_node(node, cause)));
+        faults = rest;
+    }
+    problems.extend(faults.into_iter().map(|(ends, cause)| of_link(ends, cause)));
+    problems
+}
+
+fn restarting_or_isolated(reports: &Reports<'_>) -> Vec<Problem> {
+    let links = reports.by_node.values().flat_map(|report| &report.links);
+    let restarting =
+        BTreeSet::from_iter(links.filter(|(_, link)| link.state == LinkState::Restarting).map(|(to, _)| *to));
+    let restarting = restarting.into_iter().map(|node| Problem::of_node(node, Cause::Restarting, "keeps restarting"));
+    let isolated = reports.by_node.iter().filter_map(|(node, report)| {
+        let states = report.links.iter().filter(|(to, _)| reports.members.contains(to)).map(|(_, link)| link.state);
+        // With one other member, either of the two may be at fault.
+        let is_isolated = states.clone().count() >= 2 && states.clone().all(|state| state == LinkState::Down);
+        is_isolated.then(|| Problem::of_node(*node, Cause::Isolated, "reaches none of the other nodes"))
+    });
+    restarting.chain(isolated).collect()
+}
+
+fn cause_of(state: LinkState) -> Option<Cause> {
+    match state {
+        LinkState::DropsLargePackets => Some(Cause::LargePackets),
+        LinkState::Flapping => Some(Cause::Flapping),
+        LinkState::OneWay | LinkState::Down => Some(Cause::NoLink),
+        LinkState::Up | LinkState::Interrupted | LinkState::Restarting => None,
+    }
+}
+
+fn faults(reports: &Reports<'_>) -> Faults {
+    let mut faults = Faults::new();
+    for (from, report) in &reports.by_node {
+        for (to, link) in &report.links {
+            // A node that has just returned gets its links one after the other.
+            let is_returning = link.state == LinkState::Down && is_new(reports, *to);
+            if let Some(cause) = cause_of(link.state).filter(|_| reports.is_running(*to) && !is_returning) {
+                let known = faults.entry([*from.min(to), *from.max(to)]).or_insert(cause);
+                *known = cause.min(*known);
+            }
+        }
+    }
+    faults
+}
+
+fn is_new(reports: &Reports<'_>, node: u64) -> bool {
+    const NEW_SECONDS: u64 = 5;
+    reports.by_node.get(&node).is_some_and(|report| report.uptime_seconds < NEW_SECONDS)
+}
+
+/// The node with the most faulty links, and of those the one that most others complain of. One link or one complaint is too little.
+fn most_suspect(reports: &Reports<'_>, faults: &Faults) -> Option<u64> {
+    let mut counts: BTreeMap<u64, usize> = BTreeMap::new();
+    faults.keys().flatten().for_each(|node| *counts.entry(*node).or_default() += 1);
+    let complaints = |node| reports.links_to(node).filter(|(_, link)| cause_of(link.state).is_some()).count();
+    let suspects = counts.into_iter().map(|(node, links)| (links, complaints(node), Reverse(node)));
+    suspects.filter(|(links, complaints, _)| *links.max(complaints) >= 2).max().map(|(.., node)| node.0)
+}
+
+fn of_node(node: u64, cause: Cause) -> Problem {
+    let predicate = match cause {
+        Cause::LargePackets => "has links that drop large packets, as with a wrong MTU",
+        Cause::Flapping => "keeps losing its links",
+        _ => "is running, but has no working link to several nodes",
+    };
+    Problem::of_node(node, cause, predicate)
+}
+
+fn of_link([node, peer]: [u64; 2], cause: Cause) -> Problem {
+    let predicate = match cause {
+        Cause::LargePackets => "drops large packets, as with a wrong MTU",
+        Cause::Flapping => "keeps breaking",
+        _ => "is down, although both are running",
+    };
+    Problem {
+        node,
+        peer: Some(peer),
+        cause,
+        summary: format!("The link between node {node} and node {peer} {predicate}."),
+    }
+}

@@ -1,0 +1,76 @@
+use crate::LinkState::{Down, DropsLargePackets, Flapping, Interrupted, OneWay, Restarting, Up};
+use crate::*;
+
+/// A row for each node from 1 on, with the state of its link to each node. An empty row is a missing report.
+fn reports(rows: &[&[LinkState]]) -> BTreeMap<u64, Report> {
+    let report = |(node, row): (u64, &&[LinkState])| {
+        let links = (1..).zip(*row).filter(|(to, _)| *to != node);
+        let links = links.map(|(to, state)| (to, Link { state: *state, ..Link::default() })).collect();
+        (node, Report { uptime_seconds: 100, links, ..Report::default() })
+    };
+    (1..).zip(rows).filter(|(_, row)| !row.is_empty()).map(report).collect()
+}
+
+/// Asks the first node that has reported.
+fn diagnose(members: u64, reports: &BTreeMap<u64, Report>) -> Vec<Problem> {
+    let by_node: BTreeMap<_, _> = reports.iter().map(|(node, report)| (*node, report)).collect();
+    Reports { asker: *by_node.keys().next().unwrap(), members: &(1..=members).collect(), by_node }.diagnose()
+}
+
+#[track_caller]
+fn check(rows: &[&[LinkState]], expected: &[(Cause, &[u64])]) {
+    let found = diagnose(rows.len() as u64, &reports(rows));
+    let found: Vec<_> = found.iter().map(|problem| (problem.cause, Vec::from_iter(problem.nodes()))).collect();
+    assert_eq!(found, Vec::from_iter(expected.iter().map(|(cause, nodes)| (*cause, nodes.to_vec()))));
+}
+
+#[test]
+fn both_sides_of_a_fault_blame_the_same_node() {
+    for (state, cause) in
+        [(DropsLargePackets, Cause::LargePackets), (Flapping, Cause::Flapping), (OneWay, Cause::NoLink)]
+    {
+        let (faulty, sound): (&[_], &[_]) = (&[state, Up, state], &[Up, state, Up]);
+        check(&[sound, faulty, sound], &[(cause, &[2])]);
+        check(&[sound, &[], sound], &[(cause, &[2])]);
+        check(&[&[], faulty, &[]], &[(cause, &[2])]);
+    }
+}
+
+#[test]
+fn one_faulty_link_blames_neither_end() {
+    check(&[&[Up, Up, Down], &[Up; 3], &[]], &[(Cause::NoLink, &[1, 3])]);
+    check(&[&[Up, Flapping, Up], &[Flapping, Up, Up], &[Up; 3]], &[(Cause::Flapping, &[1, 2])]);
+    check(&[&[Up, DropsLargePackets], &[Down, Up]], &[(Cause::LargePackets, &[1, 2])]);
+}
+
+#[test]
+fn the_observer_of_two_faulty_nodes_is_not_blamed() {
+    let flapping = [(Cause::Flapping, &[2][..]), (Cause::Flapping, &[3])];
+    check(&[&[Up, Flapping, Flapping], &[Up, Up, Flapping], &[Up, Flapping, Up]], &flapping);
+    let restarting = [(Cause::Restarting, &[2][..]), (Cause::Restarting, &[3])];
+    check(&[&[Up, Restarting, Restarting], &[], &[]], &restarting);
+}
+
+#[test]
+fn absent_nodes() {
+    check(&[&[Up; 3], &[Up; 3], &[Up; 3]], &[]);
+    check(&[&[Up, Up, Interrupted], &[Up, Up, Down], &[]], &[(Cause::Unreachable, &[3])]);
+    check(&[&[Up; 3], &[Up; 3], &[]], &[(Cause::NoReport, &[3])]);
+    check(&[&[Up, Down], &[]], &[(Cause::Unreachable, &[2])]);
+    let alone = [(Cause::Isolated, &[1][..]), (Cause::Unreachable, &[2]), (Cause::Unreachable, &[3])];
+    check(&[&[Up, Down, Down], &[], &[]], &alone);
+    assert_eq!(diagnose(2, &reports(&[&[Up, Up, Down], &[Up, Up, Down]])), [], "a gateway may leave");
+}
+
+#[test]
+fn a_cause_comes_before_its_effects() {
+    let mut found = reports(&[&[Up, Up, Down], &[Up, Up, Down]]);
+    let symptom = |cause| Symptom { cause, text: "suffers".to_owned() };
+    found.get_mut(&1).unwrap().symptoms = vec![symptom(Cause::Canary), symptom(Cause::NoInodes)];
+    found.get_mut(&2).unwrap().links.get_mut(&3).unwrap().exit_reason = Some("the disk is gone".to_owned());
+    let summaries = |found: &_| Vec::from_iter(diagnose(3, found).into_iter().map(|problem| problem.summary));
+    assert_eq!(summaries(&found), ["Node 3 has stopped: the disk is gone.", "Node 1 suffers.", "Node 1 suffers."]);
+
+    found.values_mut().for_each(|report| report.links.get_mut(&3).unwrap().state = Flapping);
+    assert_eq!(summaries(&found), ["Node 1 suffers.", "Node 3 keeps losing its links."]);
+}

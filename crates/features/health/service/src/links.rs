@@ -1,0 +1,104 @@
+//! Probes the links, and derives their states.
+
+use crate::Health;
+use crate::streak::Streak;
+use diagnosis::{Link, LinkState};
+use futures_util::future::join_all;
+use host::probe::Outcome;
+use host::{LinkHistory, Node, clock};
+use std::collections::BTreeMap;
+use std::time::Duration;
+use stdx::{Mono, NodeId, ShardId};
+
+/// The sound links that one round probes, so that a large cluster costs a node no more than a small one.
+const ROUTINE_PROBES_MAX: usize = 6;
+/// A shorter outage is usual at a restart.
+const DOWN_MIN: Duration = Duration::from_secs(4);
+/// The start of an error that peers keep.
+const EXIT_REASON_CHARS_MAX: usize = 300;
+/// A peer that is still reachable so long after it announced its exit has restarted.
+const EXIT_TIME_MAX: Duration = Duration::from_secs(3);
+
+/// What this node knows of its peers beyond their heartbeats.
+#[derive(Debug, Default)]
+pub struct Links(BTreeMap<NodeId, Peer>);
+
+#[derive(Debug, Default)]
+struct Peer {
+    probed_at: Mono,
+    /// The probes that lost their large part.
+    large_lost: Streak,
+    /// The probes that it answered while the link was down.
+    one_way: Streak,
+    exit: Option<(Mono, String)>,
+}
+
+impl Peer {
+    fn is_suspicious(&self) -> bool {
+        self.large_lost.has_begun() || self.one_way.has_begun()
+    }
+
+    fn state(&self, history: LinkHistory, now: Mono) -> LinkState {
+        match history.down_for {
+            _ if self.large_lost.has_lasted(now) => LinkState::DropsLargePackets,
+            _ if history.is_restarting && self.exit.is_none() => LinkState::Restarting,
+            _ if history.is_flapping => LinkState::Flapping,
+            None => LinkState::Up,
+            Some(_) if self.one_way.has_lasted(now) => LinkState::OneWay,
+            // While probes are answered, the next ones will tell more.
+            Some(time) if time >= DOWN_MIN && !self.is_suspicious() => LinkState::Down,
+            Some(_) => LinkState::Interrupted,
+        }
+    }
+}
+
+impl Links {
+    pub fn note_exit(&mut self, peer: NodeId, why: String) {
+        self.0.entry(peer).or_default().exit = Some((clock::now(), why.chars().take(EXIT_REASON_CHARS_MAX).collect()));
+    }
+
+    /// Whether the latest probe of a peer lost its large part.
+    pub fn may_drop_large_packets(&self, peer: NodeId) -> bool {
+        self.0.get(&peer).is_some_and(|peer| peer.large_lost.has_begun())
+    }
+
+    pub fn report(&mut self, node: &Node, now: Mono) -> BTreeMap<u64, Link> {
+        let describe = |id: NodeId| {
+            let (peer, history) = (self.0.entry(id).or_default(), node.membership.link_history(id, now));
+            peer.exit.take_if(|(at, _)| history.down_for.is_none() && now.since(*at) > EXIT_TIME_MAX);
+            let round_trip = node.membership.health(id, now).round_trip.filter(|_| history.down_for.is_none());
+            let (state, exit_reason) = (peer.state(history, now), peer.exit.clone().map(|(_, why)| why));
+            (id.0, Link { state, round_trip_us: round_trip.map(|time| time.as_micros() as u64), exit_reason })
+        };
+        node.membership.others().into_iter().map(describe).collect()
+    }
+
+    /// The peers to probe next: those in doubt, the one that gets the canary, and those whose turn it is.
+    fn due(&mut self, node: &Node) -> Vec<NodeId> {
+        let others = node.membership.others();
+        self.0.retain(|id, _| others.contains(id));
+        others.into_iter().for_each(|id| _ = self.0.entry(id).or_default());
+        let leader = node.shared.table().shards.get(&ShardId::SYSTEM).and_then(|system| system.leader());
+        let (urgent, mut routine): (Vec<_>, Vec<_>) =
+            self.0.iter().partition(|(id, peer)| peer.is_suspicious() || Some(**id) == leader);
+        routine.sort_by_key(|(_, peer)| peer.probed_at);
+        urgent.into_iter().chain(routine.into_iter().take(ROUTINE_PROBES_MAX)).map(|(id, _)| *id).collect()
+    }
+}
+
+/// One round of probes. Returns whether a link is in doubt.
+pub async fn probe(health: &Health) -> bool {
+    let (node, began) = (&health.node, clock::now());
+    let due = health.links.lock().due(node);
+    let outcomes = join_all(due.iter().map(|peer| node.probe_link(*peer))).await;
+    let (mut links, now) = (health.links.lock(), clock::now());
+    for (id, outcome) in due.into_iter().zip(outcomes) {
+        let peer = links.0.entry(id).or_default();
+        peer.probed_at = began;
+        peer.large_lost.record(outcome == Outcome::LargeLost, began);
+        peer.one_way.record(outcome == Outcome::Answered && !node.membership.alive(id), began);
+    }
+    let lossy = links.0.iter().filter(|(_, peer)| peer.large_lost.has_lasted(now));
+    *node.trials.drop_large_packets.lock() = lossy.map(|(id, _)| *id).collect();
+    links.0.values().any(Peer::is_suspicious)
+}

@@ -1,0 +1,105 @@
+//! Link probes: a connection to a peer port that exchanges a small message, and then a full-sized packet in each direction.
+//!
+//! ```text
+//!   → PREAMBLE, size (u16, big-endian)      ← one byte      → size bytes      ← size bytes
+//! ```
+//!
+//! A probe has its own connection, because a lost packet blocks all that follows it. It is plain text, because a TLS handshake has large
+//! packets itself. It carries only zeros, and grants nothing.
+
+use super::connect;
+use std::io;
+use std::time::Duration;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+use tokio::time::{Instant, timeout};
+
+/// Its first byte begins neither a TLS record nor a frame of the peer protocol.
+const PREAMBLE: [u8; 4] = *b"\xa7PRB";
+/// Fills a jumbo frame.
+const SIZE_MAX: u16 = 9_216;
+/// How long each step may take.
+const STEP_LIMIT: Duration = Duration::from_secs(2);
+/// The large exchange gets this many times the duration of the small one in addition, for slow links and busy machines.
+const LARGE_ALLOWANCE: u32 = 4;
+/// How long the answering end keeps the connection.
+const ANSWER_LIMIT: Duration = Duration::from_secs(10);
+
+/// The result of a probe.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Outcome {
+    /// Both parts returned.
+    Answered,
+    /// The small part returned, and the large one timed out.
+    LargeLost,
+    /// Nothing returned, or the connection broke.
+    Unanswered,
+}
+
+/// Probes the peer port at `address`.
+pub(crate) async fn send(address: &str) -> Outcome {
+    let began = Instant::now();
+    let greet = async |mut socket: TcpStream| {
+        let segment_bytes = socket2::SockRef::from(&socket).tcp_mss()?;
+        let size = u16::try_from(segment_bytes).unwrap_or(SIZE_MAX).min(SIZE_MAX);
+        socket.write_all(&[PREAMBLE.as_slice(), &size.to_be_bytes()].concat()).await?;
+        match timeout(STEP_LIMIT, socket.read_u8()).await?? {
+            first if first == PREAMBLE[0] => Ok((socket, vec![0; size.into()])),
+            _ => Err(io::Error::from(io::ErrorKind::InvalidData)),
+        }
+    };
+    let Ok((mut socket, mut block)) = connect(address, STEP_LIMIT, greet).await else { return Outcome::Unanswered };
+    let exchange = async {
+        socket.write_all(&block).await?;
+        socket.read_exact(&mut block).await
+    };
+    match timeout(STEP_LIMIT + LARGE_ALLOWANCE * began.elapsed(), exchange).await {
+        Ok(Ok(_)) => Outcome::Answered,
+        Ok(Err(_)) => Outcome::Unanswered,
+        Err(_) => Outcome::LargeLost,
+    }
+}
+
+/// Whether a connection to the peer port that begins with this byte is a probe.
+pub(crate) fn begins_with(first: u8) -> bool {
+    first == PREAMBLE[0]
+}
+
+/// Answers a probe. Only its sender is interested in a failure.
+pub(crate) async fn answer(mut socket: impl tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin) {
+    let exchange = async {
+        let (preamble, size) = (socket.read_u32().await?, socket.read_u16().await?);
+        if preamble.to_be_bytes() == PREAMBLE && size <= SIZE_MAX {
+            let mut block = vec![0; size.into()];
+            socket.write_u8(PREAMBLE[0]).await?;
+            socket.read_exact(&mut block).await?;
+            block.fill(0);
+            socket.write_all(&block).await?;
+        }
+        io::Result::Ok(())
+    };
+    let _ = timeout(ANSWER_LIMIT, exchange).await;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tokio::net::TcpListener;
+
+    async fn outcome(serve: impl AsyncFnOnce(TcpStream)) -> Outcome {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        tokio::join!(send(&address), async { serve(listener.accept().await.unwrap().0).await }).0
+    }
+
+    #[tokio::test]
+    async fn only_a_missing_large_part_counts_as_its_loss() {
+        assert_eq!(outcome(async |socket| answer(socket).await).await, Outcome::Answered);
+        assert_eq!(outcome(async |socket| drop(socket)).await, Outcome::Unanswered);
+        let black_hole = async |mut socket: TcpStream| {
+            socket.write_u8(PREAMBLE[0]).await.unwrap();
+            socket.read_to_end(&mut Vec::new()).await.unwrap();
+        };
+        assert_eq!(outcome(black_hole).await, Outcome::LargeLost);
+    }
+}

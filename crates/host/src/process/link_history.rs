@@ -1,0 +1,127 @@
+//! The recent outages of each link, which show a fault that heals too soon for any timeout.
+
+use super::membership::Membership;
+use std::collections::VecDeque;
+use std::time::Duration;
+use stdx::{Mono, NodeId};
+
+/// So many outages within `WINDOW` are a pattern.
+const OUTAGES_MIN: usize = 3;
+const WINDOW: Duration = Duration::from_secs(60);
+/// A pattern ends after this long without another outage.
+const QUIET: Duration = Duration::from_secs(30);
+/// Outages that begin within this time are one, as when the two directions of a link break in turn.
+const DISTINCT: Duration = Duration::from_secs(1);
+
+/// A link's state over the last minute.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct LinkHistory {
+    /// How long it has been down; `None` while it is up.
+    pub down_for: Option<Duration>,
+    /// Whether it keeps breaking while the peer's process stays the same.
+    pub is_flapping: bool,
+    /// Whether the peer's process keeps dying and returning.
+    pub is_restarting: bool,
+}
+
+/// The starts of the latest outages.
+#[derive(Debug, Default)]
+struct Starts(VecDeque<Mono>);
+
+impl Starts {
+    fn push(&mut self, now: Mono) {
+        if self.0.back().is_none_or(|last| now.since(*last) >= DISTINCT) {
+            self.0.push_back(now);
+            self.0.drain(..self.0.len().saturating_sub(OUTAGES_MIN));
+        }
+    }
+
+    fn repeat(&self, now: Mono) -> bool {
+        let (Some(first), Some(last)) = (self.0.front(), self.0.back()) else { return false };
+        self.0.len() == OUTAGES_MIN && last.since(*first) <= WINDOW && now.since(*last) < QUIET
+    }
+}
+
+/// The outages of one link. Neither its first connection nor a peer's orderly shutdown is one.
+#[derive(Debug)]
+pub(super) struct Outages {
+    down_since: Option<Mono>,
+    /// Whether the link is down and was not expected to be.
+    is_broken: bool,
+    breaks: Starts,
+    crashes: Starts,
+}
+
+impl Outages {
+    pub(super) fn new(now: Mono) -> Outages {
+        Outages { down_since: Some(now), is_broken: false, breaks: Starts::default(), crashes: Starts::default() }
+    }
+
+    pub(super) fn observe(&mut self, is_up: bool, is_stopping: impl FnOnce() -> bool, now: Mono) {
+        if is_up {
+            (self.down_since, self.is_broken) = (None, false);
+        } else if self.down_since.is_none() {
+            (self.down_since, self.is_broken) = (Some(now), !is_stopping());
+            if self.is_broken {
+                self.breaks.push(now);
+            }
+        }
+    }
+
+    fn restarted(&mut self, now: Mono) {
+        self.breaks = Starts::default();
+        if std::mem::take(&mut self.is_broken) {
+            self.crashes.push(now);
+        }
+        self.down_since = self.down_since.map(|_| now);
+    }
+
+    fn history(&self, now: Mono) -> LinkHistory {
+        let down_for = self.down_since.map(|since| now.since(since));
+        LinkHistory { down_for, is_flapping: self.breaks.repeat(now), is_restarting: self.crashes.repeat(now) }
+    }
+}
+
+impl Membership {
+    /// The recent history of the link to a peer.
+    #[must_use]
+    pub fn link_history(&self, peer: NodeId, now: Mono) -> LinkHistory {
+        self.outages.lock().entry(peer).or_insert_with(|| Outages::new(now)).history(now)
+    }
+
+    /// A new process of a peer has connected.
+    pub(crate) fn note_restart(&self, peer: NodeId, now: Mono) {
+        self.outages.lock().entry(peer).and_modify(|outages| outages.restarted(now));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Breaks a link for a second at each of these seconds. Returns whether it flaps at `now`, and whether its peer keeps restarting.
+    fn judge(seconds: &[u64], is_stopping: bool, restarts: bool, now: u64) -> (bool, bool) {
+        let at = |second| Mono(0) + Duration::from_secs(second);
+        let mut outages = Outages::new(at(0));
+        outages.observe(true, || false, at(0));
+        for second in seconds {
+            outages.observe(false, || is_stopping, at(*second));
+            if restarts {
+                outages.restarted(at(second + 1));
+            }
+            outages.observe(true, || false, at(second + 1));
+        }
+        let history = outages.history(at(now));
+        (history.is_flapping, history.is_restarting)
+    }
+
+    #[test]
+    fn three_recent_outages_are_a_pattern() {
+        assert_eq!(judge(&[5, 10, 15], false, false, 44), (true, false));
+        assert_eq!(judge(&[5, 10, 15], false, true, 44), (false, true));
+        assert_eq!(judge(&[5, 10, 15], false, false, 45), (false, false), "it has been quiet");
+        assert_eq!(judge(&[5, 10], false, false, 20), (false, false));
+        assert_eq!(judge(&[5, 40, 70], false, false, 75), (false, false));
+        assert_eq!(judge(&[5, 10, 15], true, true, 20), (false, false), "an operator restarts it");
+    }
+}

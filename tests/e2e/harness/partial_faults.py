@@ -1,0 +1,64 @@
+"""A cluster with an alert receiver, and the checks that every half-broken node must pass."""
+
+import os
+import re
+import subprocess
+import time
+from collections.abc import Callable
+
+from . import proc
+from .alerting import Receiver, evaluator, polder
+from .nodes import Nodes
+from .resp import Lost, NotSent, ReplyError, ask
+
+SETTINGS = {"namespaces.cluster.shards": 4}
+
+
+def alerting_to(receiver: Receiver) -> dict[str, object]:
+    return {**SETTINGS, "alerts.webhook.url": receiver.url}
+
+
+def first_line(system: Nodes, index: int) -> str:
+    """Of `polder status`, asked of one node."""
+    node = system.nodes[index]
+    words = [*system.command, "status", "--http", f"{node.host}:{node.http}"]
+    return subprocess.run(words, capture_output=True, text=True, check=False).stdout.partition("\n")[0]
+
+
+def writes(system: Nodes, index: int) -> bool:
+    """Whether a write of several packets through a node succeeds."""
+    node = system.nodes[index]
+    try:
+        return bool(ask(node.redis, "SET", "large", os.urandom(4096), host=node.host) == "OK")
+    except (NotSent, Lost, ReplyError):
+        return False
+
+
+def wait_healthy(system: Nodes) -> None:
+    """Until no node knows of a problem, and all take writes."""
+    system.wait_ready()
+    for index in range(system.count):
+        proc.wait_for("no problem", lambda i=index: "problems" not in polder(system, i, "status"), every=0.5)  # type: ignore[misc]
+        proc.wait_for("a write", lambda i=index: writes(system, i))  # type: ignore[misc]
+    evaluator(system)
+
+
+def check_named(
+    system: Nodes, receiver: Receiver, alert: str, text: str, begin: Callable[[], object], askers: list[int]
+) -> float:
+    """Begins a fault, which the first alert and the first line of each asker's status must name. Returns the seconds to the alert."""
+    assert receiver.bodies() == []
+    began = time.monotonic()
+    begin()
+    first = proc.wait_for("an alert", receiver.bodies)[0]
+    seconds = time.monotonic() - began
+    assert (first["fingerprint"], first["status"]) == (alert, "firing"), receiver.bodies()
+    assert re.match(text, first["summary"]), first
+    for index in askers:
+        proc.wait_for(f"the status of node {index + 1}", lambda i=index: re.match(text, first_line(system, i)), every=0.5)  # type: ignore[misc]
+    return seconds
+
+
+def check_mended(system: Nodes, receiver: Receiver, alert: str) -> None:
+    proc.wait_for("the alert to end", lambda: receiver.statuses(alert)[-1] == "resolved", 90)
+    wait_healthy(system)

@@ -1,0 +1,214 @@
+"""Half-broken nodes on machines of their own. The first alert and the first line of `status` name the node and the cause within 30 s,
+and the runbook's step ends the fault. Each fault hits the node that evaluates the alerts, and another one."""
+
+import ctypes
+import functools
+import itertools
+import subprocess
+import tempfile
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, contextmanager, suppress
+from pathlib import Path
+
+import pytest
+
+from .harness import namespace, proc
+from .harness.alerting import Receiver
+from .harness.machines import TEST, Machines, NodesOnMachines
+from .harness.partial_faults import alerting_to, check_mended, check_named, wait_healthy, writes
+
+NAMED_SECONDS_MAX = 30
+CLONE_NEWNET = 0x4000_0000
+each_node = pytest.mark.parametrize("index", [0, 2])
+
+
+def run(*words, **options):
+    return subprocess.run(list(map(str, words)), check=True, capture_output=True, text=True, **options).stdout
+
+
+def in_own_network(test):
+    """The namespace is that of one thread and its children."""
+
+    def enter(*args, **kwargs):
+        assert ctypes.CDLL(None).unshare(CLONE_NEWNET) == 0
+        namespace.prepare()
+        test(*args, **kwargs)
+
+    @functools.wraps(test)
+    def wrapped(*args, **kwargs):
+        with ThreadPoolExecutor(1) as pool:
+            pool.submit(enter, *args, **kwargs).result()
+
+    return wrapped
+
+
+class Scene:
+    """A healthy cluster, one of whose nodes is about to fail."""
+
+    def __init__(self, system, receiver, index):
+        self.system, self.receiver, self.index = system, receiver, index
+        self.others = [other for other in range(3) if other != index]
+        self.alert = f"node-degraded/n{index + 1}"
+
+    def on(self, machine, *words, **options):
+        run(*self.system.machines.inside(machine), *words, **options)
+
+    def drop(self, rule, hooks=("input", "output"), peers=None):
+        """Drops packets between the node and its peers."""
+        addresses = ",".join(self.system.nodes[peer].host for peer in peers or self.others)
+        lines = ["add table ip fault"]
+        for hook in hooks:
+            lines += [f"add chain ip fault {hook} {{ type filter hook {hook} priority 0; }}"]
+            lines += [f"add rule ip fault {hook} ip {'s' if hook == 'input' else 'd'}addr {{ {addresses} }} {rule} drop"]
+        self.on(self.index, "nft", "-f", "-", input="\n".join(lines) + "\n")
+
+    def heal(self):
+        self.on(self.index, "nft", "flush", "ruleset")
+
+    def check_named(self, predicate, begin, askers=range(3)):
+        text = predicate if predicate.startswith("The") else f"Node {self.index + 1} {predicate}"
+        seconds = check_named(self.system, self.receiver, self.alert, text, begin, list(askers))
+        print(f"named after {seconds:.0f} s")
+        assert seconds <= NAMED_SECONDS_MAX
+
+    def check_mended(self):
+        check_mended(self.system, self.receiver, self.alert)
+
+
+@contextmanager
+def scene_of(index, disk=None):
+    with Machines(3) as machines, Receiver(host=TEST) as receiver:
+        for machine in range(3):
+            # Otherwise the filter sees segments that are not split into packets yet.
+            run(*machines.inside(machine), "ip", "link", "set", "eth0", "gso_max_segs", 1)
+        system = NodesOnMachines(machines, alerting_to(receiver))
+        system.disks = [disk if disk and node == index else system.folder(node) for node in range(3)]
+        with system.start():
+            wait_healthy(system)
+            yield Scene(system, receiver, index)
+
+
+@each_node
+@pytest.mark.parametrize("is_idle", [True, False])
+@in_own_network
+def test_large_packets_are_dropped(index, is_idle):
+    with scene_of(index) as scene:
+
+        def begin():
+            scene.drop("meta length > 1400")
+            if not is_idle:
+                proc.wait_for("a write through another node", lambda: writes(scene.system, scene.others[0]))
+                assert not writes(scene.system, index)
+
+        scene.check_named("has links that drop large packets", begin)
+        for probe in ("/readyz", "/readyz?scope=node", "/readyz?namespace=default"):
+            assert scene.system.get(index, probe)[0] == 503
+        for other in scene.others:
+            proc.wait_for("a write through another node", lambda other=other: writes(scene.system, other))
+            assert scene.system.get(other, "/readyz?scope=node")[0] == 200
+        scene.on(index, "ip", "link", "set", "eth0", "mtu", 1380)
+        scene.check_mended()
+        assert {body["fingerprint"] for body in scene.receiver.bodies()} == {scene.alert}
+
+
+@each_node
+@in_own_network
+def test_all_packets_to_the_peers_are_lost(index):
+    with scene_of(index) as scene:
+        scene.check_named("reaches none of the other nodes", lambda: scene.drop("", ["output"]), [index])
+        scene.heal()
+        scene.check_mended()
+
+
+@each_node
+@in_own_network
+def test_connections_pass_in_one_direction_only(index):
+    with scene_of(index) as scene:
+        rule = f"tcp dport {scene.system.nodes[index].peer}"
+        scene.check_named("is running, but has no working link", lambda: scene.drop(rule, ["input"]), [index])
+        scene.heal()
+        scene.check_mended()
+
+
+@in_own_network
+def test_one_link_loses_all_packets_in_one_direction():
+    with scene_of(0) as scene:
+        text = "The link between node 1 and node 3 is down"
+        scene.check_named(text, lambda: scene.drop("", ["output"], [2]))
+        scene.heal()
+        scene.check_mended()
+
+
+@each_node
+@in_own_network
+def test_the_links_flap(index):
+    with scene_of(index) as scene:
+        is_over = threading.Event()
+
+        def flap():
+            while not is_over.is_set():
+                scene.drop("")
+                is_over.wait(2)
+                scene.heal()
+                is_over.wait(3)
+
+        flapping = threading.Thread(target=flap)
+        try:
+            scene.check_named("keeps losing its links", flapping.start)
+        finally:
+            is_over.set()
+            flapping.join()
+        scene.check_mended()
+
+
+@contextmanager
+def mounted(*words):
+    with tempfile.TemporaryDirectory() as folder:
+        run("mount", *words, folder)
+        try:
+            yield Path(folder)
+        finally:
+            run("umount", "--lazy", folder)
+
+
+@each_node
+@in_own_network
+def test_no_inodes_are_left(index):
+    with mounted("-t", "tmpfs", "-o", "size=2g,nr_inodes=500", "tmpfs") as disk, scene_of(index, disk) as scene:
+
+        def fill():
+            with suppress(OSError):
+                for number in itertools.count():
+                    (disk / f"other-{number}").touch()
+
+        scene.check_named("has no free inodes", fill)
+        for file in disk.glob("other-*"):
+            file.unlink()
+        scene.check_mended()
+
+
+@each_node
+@pytest.mark.parametrize("is_idle", [True, False])
+@in_own_network
+def test_the_file_system_turns_read_only(index, is_idle, tmp_path):
+    image = tmp_path / "disk"
+    run("truncate", "--size", "2G", image)
+    run("mkfs.ext4", image)
+    with ExitStack() as stack:
+        disk = stack.enter_context(mounted("-o", "loop,errors=remount-ro", image))
+        scene = stack.enter_context(scene_of(index, disk))
+
+        def begin():
+            device = Path(run("findmnt", "--noheadings", "--output", "SOURCE", disk).strip()).name
+            Path(f"/sys/fs/ext4/{device}/trigger_fs_error").write_text("injected")
+            if not is_idle:
+                proc.wait_for("a write through another node", lambda: writes(scene.system, scene.others[0]))
+
+        scene.check_named("(has stopped|cannot write to its disk): .*Read-only file system", begin, scene.others)
+        scene.system.stop_node(index)
+        run("umount", disk)
+        assert subprocess.run(["e2fsck", "-fy", image], capture_output=True, check=False).returncode <= 1
+        run("mount", "-o", "loop", image, disk)
+        scene.system.start_node(index)
+        scene.check_mended()
