@@ -12,6 +12,16 @@ groups:
           summary: "Node {{ $labels.instance }} is down."
           runbook_url: docs/runbooks.md#node-down
 
+      - alert: PolderNodeDegraded
+        expr: >-
+          max by (job, instance) (polder_node_fault{cause!="log-stalled"})
+          or count by (job, instance) (polder_node_link_state{state=~"drops-large-packets|flapping|one-way"}) >= 2
+        labels:
+          severity: critical
+        annotations:
+          summary: "Node {{ $labels.instance }} keeps failing the trials of its links, its requests or its disk."
+          runbook_url: docs/runbooks.md#node-degraded
+
       - alert: PolderShardUnavailable
         expr: max by (job) (polder_shards_unavailable) > 0
         for: 30s
@@ -214,6 +224,14 @@ groups:
         annotations:
           summary: "A task of node {{ $labels.instance }} has panicked."
           runbook_url: docs/runbooks.md#task-failed
+
+      - alert: PolderLogStalled
+        expr: max by (job, instance) (polder_node_fault{cause="log-stalled"})
+        labels:
+          severity: warning
+        annotations:
+          summary: "Nothing reads the standard error of node {{ $labels.instance }}."
+          runbook_url: docs/runbooks.md#log-stalled
 
       - alert: PolderQuotaNearlyReached
         expr: max by (job, kind, name, resource) (polder_quota_used / polder_quota_limit) >= 0.8

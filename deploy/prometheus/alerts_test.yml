@@ -22,6 +22,40 @@ tests:
               summary: "Node a is down."
               runbook_url: docs/runbooks.md#node-down
 
+  - name: node-degraded
+    interval: 1m
+    input_series:
+      - series: 'polder_node_link_state{job="polder", instance="a", node="2", state="flapping"}'
+        values: '1x20'
+      - series: 'polder_node_link_state{job="polder", instance="a", node="3", state="flapping"}'
+        values: '_x10 1x10'
+      - series: 'polder_node_fault{job="polder", instance="b", cause="log-stalled"}'
+        values: '1x20'
+    alert_rule_test:
+      - {alertname: PolderNodeDegraded, eval_time: 9m, exp_alerts: []}
+      - alertname: PolderNodeDegraded
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {job: "polder", instance: "a", severity: "critical"}
+            exp_annotations:
+              summary: "Node a keeps failing the trials of its links, its requests or its disk."
+              runbook_url: docs/runbooks.md#node-degraded
+
+  - name: log-stalled
+    interval: 1m
+    input_series:
+      - series: 'polder_node_fault{job="polder", instance="a", cause="log-stalled"}'
+        values: '_x10 1x10'
+    alert_rule_test:
+      - {alertname: PolderLogStalled, eval_time: 9m, exp_alerts: []}
+      - alertname: PolderLogStalled
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {job: "polder", instance: "a", severity: "warning"}
+            exp_annotations:
+              summary: "Nothing reads the standard error of node a."
+              runbook_url: docs/runbooks.md#log-stalled
+
   - name: shard-unavailable
     interval: 1m
     input_series:

@@ -60,7 +60,9 @@ class Scene:
         lines = ["add table ip fault"]
         for hook in hooks:
             lines += [f"add chain ip fault {hook} {{ type filter hook {hook} priority 0; }}"]
-            lines += [f"add rule ip fault {hook} ip {'s' if hook == 'input' else 'd'}addr {{ {addresses} }} {rule} drop"]
+            lines += [
+                f"add rule ip fault {hook} ip {'s' if hook == 'input' else 'd'}addr {{ {addresses} }} {rule} drop"
+            ]
         self.on(self.index, "nft", "-f", "-", input="\n".join(lines) + "\n")
 
     def heal(self):

@@ -98,7 +98,7 @@ def test_a_node_that_keeps_crashing_is_named():
 
 
 def test_trials_are_reported_and_store_nothing():
-    with Nodes({**SETTINGS, "metering.enabled": "false"}).start() as system:
+    with Nodes(SETTINGS).start() as system:
         system.settle()
 
         def reports():

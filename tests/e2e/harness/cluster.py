@@ -207,6 +207,7 @@ class DevCluster(_Owned):
 
     def log(self, index):
         """What one node has logged."""
+        proc.wait_logs_written(proc.children(os.getpid()))
         path = self.folder(index) / "log.txt"
         return path.read_text(errors="replace") if path.exists() else ""
 

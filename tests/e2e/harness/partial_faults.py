@@ -9,7 +9,7 @@ from collections.abc import Callable
 from . import proc
 from .alerting import Receiver, evaluator, polder
 from .nodes import Nodes
-from .resp import Lost, NotSent, ReplyError, ask
+from .resp import Connection, Lost, NotSent, ReplyError
 
 SETTINGS = {"namespaces.cluster.shards": 4}
 
@@ -29,7 +29,8 @@ def writes(system: Nodes, index: int) -> bool:
     """Whether a write of several packets through a node succeeds."""
     node = system.nodes[index]
     try:
-        return bool(ask(node.redis, "SET", "large", os.urandom(4096), host=node.host) == "OK")
+        with Connection(node.redis, node.host) as connection:
+            return connection.call("SET", "large", os.urandom(4096)) == "OK"
     except (NotSent, Lost, ReplyError):
         return False
 
@@ -38,8 +39,8 @@ def wait_healthy(system: Nodes) -> None:
     """Until no node knows of a problem, and all take writes."""
     system.wait_ready()
     for index in range(system.count):
-        proc.wait_for("no problem", lambda i=index: "problems" not in polder(system, i, "status"), every=0.5)  # type: ignore[misc]
-        proc.wait_for("a write", lambda i=index: writes(system, i))  # type: ignore[misc]
+        proc.wait_for("no problem", lambda i=index: "problems" not in polder(system, i, "status"), every=0.5)
+        proc.wait_for("a write", lambda i=index: writes(system, i))
     evaluator(system)
 
 
@@ -55,7 +56,9 @@ def check_named(
     assert (first["fingerprint"], first["status"]) == (alert, "firing"), receiver.bodies()
     assert re.match(text, first["summary"]), first
     for index in askers:
-        proc.wait_for(f"the status of node {index + 1}", lambda i=index: re.match(text, first_line(system, i)), every=0.5)  # type: ignore[misc]
+        proc.wait_for(
+            f"the status of node {index + 1}", lambda i=index: re.match(text, first_line(system, i)), every=0.5
+        )
     return seconds
 
 

@@ -101,6 +101,22 @@ def children(pid):
     return found
 
 
+def wait_logs_written(pids):
+    """Waits until these processes and their children have written the log lines that they have queued. A node's thread for that sleeps
+    only when its queue is empty."""
+
+    def is_writing(task):
+        try:
+            name, _, rest = task.read_text().partition("(")[2].rpartition(") ")
+            return name == "stderr" and rest[0] in "RD"
+        except OSError:
+            return False
+
+    for pid in pids:
+        wait_for("the log", lambda p=pid: not any(map(is_writing, Path(f"/proc/{p}/task").glob("*/stat"))), every=0.005)
+        wait_logs_written(children(pid))
+
+
 def alive(pid):
     """Whether a process exists and is not a zombie. One whose first thread has ended is alive, with its sockets, while
     others have not."""

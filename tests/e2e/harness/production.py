@@ -150,6 +150,7 @@ class Operator:
 
     def log(self, name: str) -> str:
         """What a background program has printed."""
+        proc.wait_logs_written(proc.children(os.getpid()))
         return (self.home / f"{name}.log").read_text(errors="replace")
 
 

@@ -78,6 +78,7 @@ class Shell:
 
     def log(self, name: str) -> str:
         """What a background process has printed."""
+        proc.wait_logs_written(proc.children(os.getpid()))
         return (self.folder / f"{name}.log").read_text(errors="replace")
 
     def wait_ready(self, address: str, *flags: object) -> dict:
