@@ -3,7 +3,6 @@
 import fcntl
 import json
 import os
-import signal
 import socket
 import subprocess
 import threading
@@ -11,7 +10,7 @@ import threading
 from .harness import proc
 from .harness.alerting import Receiver, polder
 from .harness.nodes import Nodes
-from .harness.partial_faults import SETTINGS, alerting_to, check_mended, check_named, wait_healthy, writes
+from .harness.partial_faults import SETTINGS, alerting_to, check_mended, check_named, problems, wait_healthy, writes
 from .harness.syncs import SlowSyncs
 
 
@@ -78,7 +77,7 @@ def test_a_slow_disk_of_an_idle_node_is_named():
             [*system.command, "doctor", "--http", f"127.0.0.1:{system.nodes[0].http}"], capture_output=True, check=False
         )
         assert b"Node 2 has a slow disk" in doctor.stdout
-        assert 'polder_node_fault{cause="slow-disk"} 1' in system.get(1, "/metrics")[1]
+        assert b'polder_node_fault{cause="slow-disk"} 1' in system.get(1, "/metrics")[1]
         syncs.delay(1, 0)
         check_mended(system, receiver, "node-degraded/n2")
 
@@ -87,12 +86,10 @@ def test_a_node_that_keeps_crashing_is_named():
     with Nodes(SETTINGS).start() as system:
 
         def crash_until_named():
-            system.processes[2].send_signal(signal.SIGKILL)
-            system.processes.pop(2).wait()
+            system.kill_node(2)
             system.start_node(2)
             system.wait_ready()
-            problems = polder(system, 0, "status").get("problems", [])
-            return [(problem["cause"], problem["nodes"]) for problem in problems] == [("restarting", [3])]
+            return problems(system, 0) == [("restarting", [3])]
 
         proc.wait_for("the crash loop", crash_until_named, every=1)
 
@@ -102,7 +99,7 @@ def test_trials_are_reported_and_store_nothing():
         system.settle()
 
         def reports():
-            return [node["report"] for node in polder(system, 1, "status")["nodes"]]
+            return [node["report"] for node in json.loads(system.get(1, "/api/v1/status")[1])["nodes"]]
 
         before, since = system.applied(0), reports()[0]["uptime_seconds"]
         proc.wait_for("two rounds of trials", lambda: reports()[0]["uptime_seconds"] > since + 10, every=1)

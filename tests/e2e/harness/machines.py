@@ -33,7 +33,7 @@ class Machines:
             # A namespace lives as long as a process in it, and this one as long as the test.
             sleeper = subprocess.Popen(["unshare", "--net", "setpriv", "--pdeathsig", "KILL", "sleep", "infinity"])
             self.holders.append(sleeper)
-            own = os.readlink("/proc/self/ns/net")
+            own = os.readlink("/proc/thread-self/ns/net")
             proc.wait_for("a namespace", lambda s=sleeper: os.readlink(f"/proc/{s.pid}/ns/net") != own, 5)
             _ip(f"link add port{machine} type veth peer name eth0 netns {sleeper.pid}")
             _ip(f"link set port{machine} master {BRIDGE} up")

@@ -1,5 +1,6 @@
 """A cluster with an alert receiver, and the checks that every half-broken node must pass."""
 
+import json
 import os
 import re
 import subprocess
@@ -7,7 +8,7 @@ import time
 from collections.abc import Callable
 
 from . import proc
-from .alerting import Receiver, evaluator, polder
+from .alerting import Receiver, evaluator
 from .nodes import Nodes
 from .resp import Connection, Lost, NotSent, ReplyError
 
@@ -16,6 +17,12 @@ SETTINGS = {"namespaces.cluster.shards": 4}
 
 def alerting_to(receiver: Receiver) -> dict[str, object]:
     return {**SETTINGS, "alerts.webhook.url": receiver.url}
+
+
+def problems(system: Nodes, index: int) -> list[tuple[str, list[int]]]:
+    """The causes that one node knows of, each with its nodes."""
+    status = json.loads(system.get(index, "/api/v1/status")[1])
+    return [(problem["cause"], problem["nodes"]) for problem in status.get("problems", [])]
 
 
 def first_line(system: Nodes, index: int) -> str:
@@ -39,7 +46,7 @@ def wait_healthy(system: Nodes) -> None:
     """Until no node knows of a problem, and all take writes."""
     system.wait_ready()
     for index in range(system.count):
-        proc.wait_for("no problem", lambda i=index: "problems" not in polder(system, i, "status"), every=0.5)
+        proc.wait_for("no problem", lambda i=index: not problems(system, i), every=0.5)
         proc.wait_for("a write", lambda i=index: writes(system, i))
     evaluator(system)
 

@@ -49,7 +49,7 @@ pub(crate) struct Cluster<'a> {
 
 impl<'a> Cluster<'a> {
     pub fn new(evaluator: u64, topology: &'a Topology, facts: BTreeMap<u64, &'a Facts>) -> Cluster<'a> {
-        let reached = facts.values().flat_map(|it| it.reaches.iter().copied().chain(health::behind_black_hole(it)));
+        let reached = facts.values().flat_map(|it| it.reaches.iter().copied().chain(health::excused(it)));
         let up = facts.keys().copied().chain(reached).collect();
         Cluster { topology, problems: health::diagnose(evaluator, topology, &facts), facts, up }
     }

@@ -14,10 +14,10 @@ pub(crate) fn diagnose(evaluator: u64, topology: &Topology, facts: &BTreeMap<u64
     Reports { asker: evaluator, members: &topology.members, by_node }.diagnose()
 }
 
-/// The nodes that answer a node's probes, although their large packets are lost.
-pub(crate) fn behind_black_hole(facts: &Facts) -> impl Iterator<Item = u64> {
+/// The nodes whose missing heartbeats raise no other alert: their links drop large packets, or are still being probed.
+pub(crate) fn excused(facts: &Facts) -> impl Iterator<Item = u64> {
     let links = facts.health.iter().flat_map(|report| &report.links);
-    links.filter(|(_, link)| link.state == LinkState::DropsLargePackets).map(|(node, _)| *node)
+    links.filter(|(_, link)| link.is_in_doubt || link.state == LinkState::DropsLargePackets).map(|(node, _)| *node)
 }
 
 /// The fault of a link has one alert, under its lower node.

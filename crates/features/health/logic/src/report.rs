@@ -49,6 +49,9 @@ pub struct Symptom {
 pub struct Link {
     /// Whether it works.
     pub state: LinkState,
+    /// Whether the peer answers probes, and more of them must show what is wrong.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_in_doubt: bool,
     /// The median round trip of its heartbeats.
     pub round_trip_us: Option<u64>,
     /// The error on which the peer has said that it stops.

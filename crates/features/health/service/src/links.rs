@@ -68,7 +68,11 @@ impl Links {
             peer.exit.take_if(|(at, _)| history.down_for.is_none() && now.since(*at) > EXIT_TIME_MAX);
             let round_trip = node.membership.health(id, now).round_trip.filter(|_| history.down_for.is_none());
             let (state, exit_reason) = (peer.state(history, now), peer.exit.clone().map(|(_, why)| why));
-            (id.0, Link { state, round_trip_us: round_trip.map(|time| time.as_micros() as u64), exit_reason })
+            let is_in_doubt = state == LinkState::Interrupted && peer.is_suspicious();
+            (
+                id.0,
+                Link { state, is_in_doubt, round_trip_us: round_trip.map(|time| time.as_micros() as u64), exit_reason },
+            )
         };
         node.membership.others().into_iter().map(describe).collect()
     }
