@@ -1,5 +1,6 @@
 """No operation shows or changes anything of another tenant to a tenant's admin. The operations come from the running node."""
 
+import base64
 import json
 import time
 from collections.abc import Iterator
@@ -290,6 +291,102 @@ def test_a_cost_report_begins_with_the_hour_after_a_deletion(world: World) -> No
     month = time.strftime("%Y-%m", time.gmtime(later_ms / 1000))
     report = json.dumps(system.ok("POST", "/cost/report/query", {"month": month}, admin))
     assert ('"before"' in report, '"after"' in report) == (False, True)
+
+
+def reached(system: Managed, user: str, secret: str) -> set[str]:
+    """What a password or an API token opens, on each port."""
+    node, found = system.nodes[0], set()
+    basic = {"Authorization": "Basic " + base64.b64encode(f"{user}:{secret}".encode()).decode()}
+    for namespace in ("mall", "zebra"):
+        with system.connect(0, None) as connection:
+            if connection.pipeline([["AUTH", f"{namespace}/{user}", secret], ["EXISTS", "key"]])[1] == 0:
+                found.add(f"redis {namespace}")
+        if system.call("POST", "/data/redis", {"namespace": namespace, "commands": [["PING"]]}, "", basic)[0] == 200:
+            found.add(f"http {namespace}")
+    with system.connect(0, None) as connection:
+        if isinstance(connection.pipeline([["AUTH", user, secret], ["ACL", "USERS"]])[1], list):
+            found.add("acl")
+    login = json.dumps({"name": user, "password": secret})
+    token = json.loads(system.request(0, "POST", "/v3/auth/authenticate", login, user=None, port=node.etcd)[1])["token"]
+    requests = {
+        "etcd": ("POST", "/v3/kv/range", '{"key": "aw=="}', {"Authorization": token}, None, node.etcd),
+        "consul": ("PUT", "/v1/kv/key", "value", basic, None, node.consul),
+        "status": ("GET", "/api/v1/status", None, basic, None),
+    }
+    return found | {name for name, request in requests.items() if system.request(0, *request)[0] == 200}
+
+
+def test_its_credentials_do_not_follow_a_grant(world: World) -> None:
+    system, own = world.system, {"redis mall", "http mall"}
+    admin = system.add_tenant("mall")
+    system.polder("namespace create zebra --layout single")
+    system.polder("role create mall --namespace mall --access write", admin)
+    system.ok("POST", "/users", {"name": "ann", "password": "by-the-tenant", "roles": ["mall"]}, admin)
+    issued = system.ok("POST", "/api-tokens", {"user": "ann"}, admin)
+    system.ok("PATCH", "/users/ann", {"password": "by-the-cluster", "keep_passwords": True})
+    confined = ["by-the-tenant", issued["token"]]
+    free = ["by-the-cluster", system.ok("POST", "/api-tokens", {"user": "ann"})["token"]]
+    assert "warning" not in system.polder("user show ann")
+
+    both = own | {"redis zebra", "http zebra"}
+    grants = {
+        "role set mall --namespace mall,zebra": both,
+        "user grant ann admin": both | {"acl", "etcd", "consul", "status"},
+    }
+    with system.connect(0, None) as connection:
+        connection.call("AUTH", "ann", "by-the-tenant")
+        for grant, wider in grants.items():
+            warnings = [line for line in system.polder(grant).splitlines() if "stays within mall, mall-old" in line]
+            assert len(warnings) == 2 and "password" in warnings[0] and issued["token"].split("_")[2] in warnings[1]
+            assert [reached(system, "ann", secret) for secret in confined + free] == [own, own, wider, wider]
+        assert connection.call("EXISTS", "key") == 0 and connection.pipeline([["ACL", "USERS"]])[0].code == "NOPERM"
+
+    basic = {"Authorization": "Basic " + base64.b64encode(b"ann:by-the-tenant").decode()}
+    assert system.call("PUT", "/whoami/password", {"password": "by-ann-herself"}, "", basic)[0] == 204
+    assert system.call("GET", "/whoami", None, "", basic)[0] == 401
+    assert [reached(system, "ann", secret) for secret in ("by-ann-herself", "by-the-cluster")] == [own, wider]
+    assert "argon2" not in system.polder("audit query")
+
+
+def test_it_cannot_remove_a_locked_hold(world: World) -> None:
+    system = world.system
+    admin = system.add_tenant("court")
+    assert "needs the right 'admin'" in system.script("privacy hold add 7 --reason own --locked", admin)[1]
+    system.polder("privacy hold add 7 --namespace court --reason order --locked")
+    (hold,) = system.ok("GET", "/privacy", user=admin)["holds"]
+    assert hold["locked"] and "is locked" in system.script(f"privacy hold remove {hold['id']}", admin)[1]
+    assert "legal hold" in system.script("privacy erase 7 --namespace court", admin)[1]
+    system.polder(f"privacy hold remove {hold['id']}")
+    assert system.ok("GET", "/privacy", user=admin)["holds"] == []
+
+
+@pytest.mark.parametrize("source", ["uncounted", "counted", "etcd"])
+def test_its_restore_respects_the_quota(world: World, tmp_path: Path, source: str) -> None:
+    system, target, admin = world.system, f"{source}-old", f"{source}-admin"
+    for name in (source, target):
+        system.polder(f"namespace create {name} --layout {'etcd' if source == 'etcd' else 'single'}")
+    system.polder(f"role create {admin} --namespace {source},{target} --right manage")
+    system.polder(f"user create {admin} --role {admin} --no-password")
+    if source == "counted":
+        system.polder(f"quota set namespace {source} --storage 1GiB")
+    for number in range(12):
+        if source == "etcd":
+            system.ok("POST", "/data/etcd/put", {"namespace": source, "key": str(number), "value": "v" * (1 << 19)})
+        else:
+            system.redis(source, f"SET {number} {'v' * (1 << 19)}")
+    system.polder(f"backup create --namespace {source} --to {tmp_path}")
+    backup = max(job["id"] for job in system.ok("GET", "/backups")["jobs"])
+    restore = f"backup restore --backup {backup} --namespace {source} --as {target}"
+
+    system.polder(f"quota set namespace {target} --storage 5MiB")
+    code, said = system.script(restore, admin)
+    assert code != 0 and "would hold 6" in said and "storage quota is 5" in said, said
+    assert system.ok("GET", "/restores")["restores"] == []
+    # Without --replace, this also shows that the namespace has stayed empty.
+    system.polder(f"quota set namespace {target} --storage 6MiB")
+    system.polder(restore, admin)
+    system.polder(f"quota set namespace {target} --storage 1MiB")
+    system.polder(f"{restore} --replace")
 
 
 def test_the_same_requests_work_on_its_own(world: World) -> None:

@@ -4,9 +4,13 @@
 //!   shown once:  polder_api_<id: 16 hex digits>_<secret: 64 hex digits>
 //!   stored rule: token=<id>:<SHA-256 of all the above>:<created ms>:<expires ms, or 0>:<label>
 //! ```
+//!
+//! The identifier of a confined token is followed by its namespaces (`confinement.rs`).
 
+use crate::confinement::{self, confined_credential};
 use crate::password::Digest;
 use crate::rules::InvalidRule;
+use crate::tenant::Tenant;
 use stdx::WallMs;
 
 /// The start of every API token.
@@ -28,6 +32,8 @@ pub struct ApiToken {
     pub created: WallMs,
     /// When it expires.
     pub expires: Option<WallMs>,
+    /// The namespaces of the tenant's admin who issued it, beyond which it gives nothing.
+    pub tenant: Option<Tenant>,
     digest: Digest,
 }
 
@@ -54,7 +60,17 @@ impl ApiToken {
         let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
         let id = hex(&random[..ID_BYTES]);
         let text = format!("{API_TOKEN_PREFIX}{id}_{}", hex(&random[ID_BYTES..]));
-        Ok((ApiToken { id, label: check_label(label)?, created, expires, digest: Digest::of(text.as_bytes()) }, text))
+        Ok((
+            ApiToken {
+                id,
+                label: check_label(label)?,
+                created,
+                expires,
+                tenant: None,
+                digest: Digest::of(text.as_bytes()),
+            },
+            text,
+        ))
     }
 
     /// The identifier in a secret that has the form of a token.
@@ -71,15 +87,18 @@ impl ApiToken {
     /// The rule that adds it to a user.
     #[must_use]
     pub fn rule(&self) -> String {
-        let ApiToken { id, label, created, expires, digest } = self;
+        let ApiToken { id, label, created, expires, tenant, digest } = self;
+        let id = confined_credential(id, tenant.as_ref());
         format!("token={id}:{digest}:{}:{}:{label}", created.0, expires.map_or(0, |at| at.0))
     }
 
     /// Reads what follows `token=`.
     pub(crate) fn parse(value: &[u8]) -> Option<ApiToken> {
         let mut fields = str::from_utf8(value).ok()?.splitn(5, ':');
+        let (id, tenant) = confinement::split(fields.next()?).filter(|(id, _)| is_id(id))?;
         Some(ApiToken {
-            id: fields.next().filter(|id| is_id(id))?.to_owned(),
+            id: id.to_owned(),
+            tenant,
             digest: Digest::parse(fields.next()?.as_bytes())?,
             created: WallMs(fields.next()?.parse().ok()?),
             expires: Some(WallMs(fields.next()?.parse().ok()?)).filter(|at| at.0 > 0),

@@ -1,11 +1,12 @@
 //! The auth tokens that cluster users get for a password on the etcd port.
 //!
 //! A token is a [`Token`] behind a prefix. Its key is derived from the cluster's token key and the user's password hashes, so
-//! every node can verify it, and a change of password ends it.
+//! every node can verify it, and a change of password ends it. The key of a confined login also depends on its namespaces.
 
 use crate::identity::{Identity, Proof};
 use crate::login::ROOT_USER;
 use crate::password::Digest;
+use crate::tenant::Tenant;
 use crate::token::{Token, signature};
 use crate::users::Users;
 use std::time::Duration;
@@ -38,28 +39,35 @@ impl Users {
             _ => return None,
         };
         let token = Token { name: str::from_utf8(&identity.name).ok()?.to_owned(), revision, issued_s: now.0 / 1000 };
-        Some(format!("{PREFIX}{}", token.sign(&self.signing_key(&token, root_password)?)))
+        let key = self.signing_key(&token, root_password, identity.tenant.as_ref())?;
+        Some(format!("{PREFIX}{}", token.sign(&key)))
     }
 
     /// The identity in a valid auth token. It expires `life` after it was issued.
     #[must_use]
     pub fn open_auth_token(&self, text: &[u8], root_password: Option<Digest>, life: Duration) -> Option<Identity> {
         let text = text.strip_prefix(PREFIX.as_bytes())?;
-        let token = Token::open(text, &self.signing_key(&Token::claims(text)?, root_password)?)?;
+        let claims = Token::claims(text)?;
+        let confined = self.get(claims.name.as_bytes()).into_iter().flat_map(|user| user.confined_passwords());
+        let mut tenants = std::iter::once(None).chain(confined.map(|(_, tenant)| Some(tenant)));
+        let (token, tenant) = tenants.find_map(|tenant| {
+            Some((Token::open(text, &self.signing_key(&claims, root_password, tenant)?)?, tenant.cloned()))
+        })?;
         let proof = if token.revision == BUILT_IN { Proof::RootPassword } else { Proof::Password };
         let expires = WallMs(token.issued_s.saturating_add(life.as_secs()).saturating_mul(1000));
-        Some(Identity { name: token.name.into(), proof, expires: Some(expires) })
+        Some(Identity { name: token.name.into(), proof, expires: Some(expires), tenant })
     }
 
-    fn signing_key(&self, token: &Token, root_password: Option<Digest>) -> Option<[u8; 32]> {
-        let hashes: Vec<String> = if token.revision == BUILT_IN {
+    fn signing_key(&self, token: &Token, root_password: Option<Digest>, tenant: Option<&Tenant>) -> Option<[u8; 32]> {
+        let mut parts: Vec<String> = if token.revision == BUILT_IN {
             vec![root_password.filter(|_| token.name.as_bytes() == ROOT_USER)?.to_string()]
         } else {
             let user = self.get(token.name.as_bytes()).filter(|user| user.created == token.revision)?;
             let slow = user.slow_hashes.iter().map(ToString::to_string);
             user.passwords.iter().map(ToString::to_string).chain(slow).collect()
         };
-        Some(signature(self.token_key?.to_string().as_bytes(), hashes.join(" ").as_bytes()))
+        parts.extend(tenant.map(Tenant::confining_rule));
+        Some(signature(self.token_key?.to_string().as_bytes(), parts.join(" ").as_bytes()))
     }
 }
 
@@ -102,7 +110,7 @@ mod tests {
     #[test]
     fn roots_token_needs_the_same_root_password() {
         let (users, password) = (users("a"), Some(Digest::of(b"secret")));
-        let root = Identity { name: "root".into(), proof: Proof::RootPassword, expires: None };
+        let root = Identity::new("root".into(), Proof::RootPassword);
         let token = users.issue_auth_token(&root, password, WallMs(0)).unwrap();
         let open = |password| users.open_auth_token(token.as_bytes(), password, LIFE).map(|identity| identity.proof);
         assert_eq!([password, None, Some(Digest::of(b"other"))].map(open), [Some(Proof::RootPassword), None, None]);

@@ -1,5 +1,6 @@
 //! Users as the rules that make them.
 
+use crate::confinement::confined_credential;
 use crate::selector::{KeyPattern, Patterns, Selector};
 use crate::user::User;
 
@@ -42,7 +43,9 @@ impl User {
         let words = |list: Vec<&str>| list.into_iter().map(|word| word.as_bytes().to_vec()).collect::<Vec<_>>();
         let mut rules = words(self.flags());
         rules.extend(self.passwords.iter().map(|hash| format!("#{hash}").into_bytes()));
-        rules.extend(self.slow_hashes.iter().map(|hash| hash.to_string().into_bytes()));
+        for hash in &self.slow_hashes {
+            rules.push(confined_credential(&hash.to_string(), self.tenant_of_password(hash)).into_bytes());
+        }
         rules.extend(self.tokens().map(|token| token.rule().into_bytes()));
         rules.extend(self.permission_rules());
         rules

@@ -132,7 +132,7 @@ impl User {
     /// Whether it has the role `admin`, or its own rules allow every command and are not limited to some namespaces.
     #[must_use]
     pub fn is_unrestricted_everywhere(&self) -> bool {
-        let has_all = |role: &Arc<Role>| role.name == ADMIN_ROLE;
+        let has_all = |role: &Arc<Role>| role.name == ADMIN_ROLE && role.covers_all();
         (self.unrestricted && self.own_rules_span_namespaces()) || self.roles.iter().any(has_all)
     }
 

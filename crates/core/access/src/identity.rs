@@ -1,5 +1,6 @@
 //! What a client presents to log in, and who it is afterwards. Every port uses these types.
 
+use crate::tenant::Tenant;
 use bytes::Bytes;
 use stdx::WallMs;
 
@@ -49,6 +50,8 @@ pub struct Identity {
     pub proof: Proof,
     /// When the proof expires.
     pub expires: Option<WallMs>,
+    /// The namespaces to which its password or API token is confined.
+    pub tenant: Option<Tenant>,
 }
 
 impl Proof {
@@ -66,9 +69,15 @@ impl Proof {
 }
 
 impl Identity {
+    /// An identity that neither expires nor is confined.
+    #[must_use]
+    pub const fn new(name: Bytes, proof: Proof) -> Identity {
+        Identity { name, proof, expires: None, tenant: None }
+    }
+
     /// A client without credentials: the default user, while that needs no password.
     #[must_use]
     pub const fn anonymous() -> Identity {
-        Identity { name: Bytes::from_static(crate::DEFAULT_USER), proof: Proof::Anonymous, expires: None }
+        Identity::new(Bytes::from_static(crate::DEFAULT_USER), Proof::Anonymous)
     }
 }

@@ -140,7 +140,7 @@ fn an_oidc_user_has_exactly_its_roles_whatever_its_name() {
     let users = with_roles("roles=admin");
     for name in ["oidc:ann", "root", "default", "u"] {
         let proof = Proof::Oidc { roles: vec!["a".to_owned(), "unknown".to_owned()] };
-        let user = users.resolve(&Identity { name: name.into(), proof, expires: None }, NOW).unwrap();
+        let user = users.resolve(&Identity::new(name.into(), proof), NOW).unwrap();
         assert!(user.may_use("a") && !user.may_use("default") && !user.is_admin(), "{name}");
     }
 }

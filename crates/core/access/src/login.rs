@@ -3,6 +3,7 @@
 use crate::api_token::ApiToken;
 use crate::identity::{ClientCertificate, Identity, Proof};
 use crate::role::{ADMIN_ROLE, Role};
+use crate::slow_hash::SlowHash;
 use crate::user::User;
 use crate::users::Users;
 use bytes::Bytes;
@@ -67,6 +68,14 @@ pub fn normalize_serial(text: &str) -> Option<String> {
     Some(Some(digits.trim_start_matches('0')).filter(|rest| !rest.is_empty()).unwrap_or("0").to_owned())
 }
 
+impl User {
+    /// The identity of a client whose password matches one of [`User::slow_hashes`].
+    #[must_use]
+    pub fn identity_by_password(&self, hash: &SlowHash) -> Identity {
+        Identity { tenant: self.tenant_of_password(hash).cloned(), ..Identity::new(self.name.clone(), Proof::Password) }
+    }
+}
+
 impl Users {
     /// The user that an identity is now, with its roles. `None` if the user is deleted or disabled, or the proof is revoked
     /// or has expired. A change of password does not end an identity.
@@ -77,7 +86,7 @@ impl Users {
         }
         let stored = self.get(&identity.name);
         let enabled = stored.filter(|user| user.enabled);
-        match &identity.proof {
+        let user = match &identity.proof {
             Proof::Anonymous => enabled.filter(|user| user.no_password).cloned(),
             Proof::Password => enabled.cloned(),
             Proof::RootPassword => Some(ROOT.clone()),
@@ -89,6 +98,10 @@ impl Users {
                 let roles = roles.iter().filter_map(|name| self.role(name)).cloned().collect();
                 Some(Arc::new(User::with_roles(identity.name.clone(), roles)))
             }
+        };
+        match &identity.tenant {
+            Some(tenant) => user.map(|user| user.confined_to(tenant)),
+            None => user,
         }
     }
 
@@ -103,7 +116,7 @@ impl Users {
             return Err(if user.enabled { Rejection::WrongPassword } else { Rejection::Disabled });
         }
         let proof = if user.no_password { Proof::Anonymous } else { Proof::Password };
-        Ok(Identity { name: user.name.clone(), proof, expires: None })
+        Ok(Identity::new(user.name.clone(), proof))
     }
 
     /// Checks an API token.
@@ -114,7 +127,14 @@ impl Users {
         let found = ApiToken::id_in(secret).and_then(|id| self.token(id));
         let (user, token) = found.filter(|(_, token)| token.matches(secret)).ok_or(Rejection::UnknownToken)?;
         let proof = Proof::Token { id: token.id.clone() };
-        self.confirm(Identity { name: user.name.clone(), proof, expires: token.expires }, now)
+        self.confirm(
+            Identity {
+                expires: token.expires,
+                tenant: token.tenant.clone(),
+                ..Identity::new(user.name.clone(), proof)
+            },
+            now,
+        )
     }
 
     /// Checks a verified client certificate.
@@ -130,7 +150,7 @@ impl Users {
         }
         let name = Bytes::from(certificate.common_name.clone());
         let proof = Proof::Certificate { serial: certificate.serial.clone() };
-        self.confirm(Identity { name, proof, expires: Some(certificate.expires) }, now)
+        self.confirm(Identity { expires: Some(certificate.expires), ..Identity::new(name, proof) }, now)
     }
 
     fn confirm(&self, identity: Identity, now: WallMs) -> Result<Identity, Rejection> {

@@ -10,6 +10,7 @@
 use crate::rules::InvalidRule;
 use crate::scope::Grant;
 use crate::selector::Selector;
+use crate::tenant::Tenant;
 use std::collections::BTreeSet;
 use std::sync::{Arc, LazyLock};
 
@@ -159,6 +160,13 @@ impl Role {
             Grant::Unset => Some(Vec::new()),
             Grant::These(names) => Some(names.iter().map(String::as_str).collect()),
         }
+    }
+
+    /// What it gives in a tenant's namespaces, without rights for the cluster; `None` if it covers none of them.
+    pub(crate) fn confined_to(&self, tenant: &Tenant) -> Option<Role> {
+        let names: BTreeSet<String> = tenant.namespaces.iter().filter(|name| self.covers(name)).cloned().collect();
+        let rights = self.rights().filter(|right| *right == Right::Manage).collect();
+        (!names.is_empty()).then(|| Role { rights, namespaces: Grant::These(names), ..self.clone() })
     }
 
     pub(crate) fn covers(&self, namespace: &str) -> bool {

@@ -2,10 +2,12 @@
 
 use crate::api_token::ApiToken;
 use crate::commands::{Commands, Invalid};
+use crate::confinement;
 use crate::password::Digest;
 use crate::role::role_name;
 use crate::selector::{KeyPattern, Patterns, Selector, Use};
 use crate::slow_hash::{self, SlowHash};
+use crate::tenant::Tenant;
 use crate::user::User;
 use bytes::Bytes;
 
@@ -154,8 +156,10 @@ impl User {
     fn apply_identity_rule(&mut self, rule: &[u8]) -> Result<bool, InvalidRule> {
         let hash = rule.strip_prefix(b"!").unwrap_or(rule);
         if hash.starts_with(slow_hash::PREFIX.as_bytes()) {
-            let parsed = SlowHash::parse(hash).ok_or(InvalidRule::SlowHash)?;
-            return if hash == rule { self.add_slow_hash(parsed) } else { self.remove_slow_hash(&parsed) }
+            let text = str::from_utf8(hash).map_err(|_| InvalidRule::SlowHash)?;
+            let (text, tenant) = confinement::split(text).ok_or(InvalidRule::Namespace)?;
+            let parsed = SlowHash::parse(text.as_bytes()).ok_or(InvalidRule::SlowHash)?;
+            return if hash == rule { self.add_slow_hash(parsed, tenant) } else { self.remove_slow_hash(&parsed) }
                 .map(|()| true);
         }
         let mut parts = rule.splitn(2, |b| *b == b'=');
@@ -180,13 +184,16 @@ impl User {
         self.no_password = no_password;
         self.passwords.clear();
         self.slow_hashes.clear();
+        self.confined_passwords.clear();
     }
 
-    fn add_slow_hash(&mut self, hash: SlowHash) -> Result<(), InvalidRule> {
+    /// A hash that the user already has keeps its confinement.
+    fn add_slow_hash(&mut self, hash: SlowHash, tenant: Option<Tenant>) -> Result<(), InvalidRule> {
         if !self.slow_hashes.contains(&hash) {
             if self.slow_hashes.len() == SLOW_HASHES_MAX {
                 return Err(InvalidRule::TooManySlowHashes);
             }
+            self.confined_passwords.extend(tenant.map(|tenant| (hash.clone(), tenant)));
             self.slow_hashes.push(hash);
         }
         self.no_password = false;
@@ -196,6 +203,7 @@ impl User {
     fn remove_slow_hash(&mut self, hash: &SlowHash) -> Result<(), InvalidRule> {
         let at = self.slow_hashes.iter().position(|known| known == hash).ok_or(InvalidRule::NoSuchPassword)?;
         self.slow_hashes.remove(at);
+        self.confined_passwords.retain(|(known, _)| known != hash);
         Ok(())
     }
 

@@ -15,6 +15,7 @@
 //! A user that has roles and no commands of its own has none.
 
 use crate::rules::InvalidRule;
+use crate::tenant::Tenant;
 use crate::user::User;
 use crate::users::DEFAULT_USER;
 use command::Consistency;
@@ -58,7 +59,7 @@ impl Grant {
     }
 }
 
-fn namespace(name: &str) -> Result<String, InvalidRule> {
+pub(crate) fn namespace(name: &str) -> Result<String, InvalidRule> {
     let is_name = (1..=NAME_BYTES_MAX).contains(&name.len())
         && name.bytes().all(|b| matches!(b, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_'));
     if is_name { Ok(name.to_owned()) } else { Err(InvalidRule::Namespace) }
@@ -133,6 +134,13 @@ impl User {
                 self.scope.home.is_none() && !has_only_roles
             }
         }
+    }
+
+    /// Its scope without the namespaces that a tenant lacks.
+    pub(crate) fn scope_within(&self, tenant: &Tenant) -> Scope {
+        let granted = tenant.namespaces.iter().filter(|name| self.own_rules_cover(name)).cloned().collect();
+        let home = self.scope.home.clone().filter(|name| tenant.has(name));
+        Scope { grant: Grant::These(granted), home, ..self.scope.clone() }
     }
 
     /// The namespace of a login that names none.

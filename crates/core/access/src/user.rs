@@ -6,6 +6,7 @@ use crate::role::Role;
 use crate::scope::Scope;
 use crate::selector::Selector;
 use crate::slow_hash::SlowHash;
+use crate::tenant::Tenant;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,6 +23,8 @@ pub struct User {
     pub(crate) no_password: bool,
     pub(crate) passwords: Vec<Digest>,
     pub(crate) slow_hashes: Vec<SlowHash>,
+    /// Those of `slow_hashes` that a tenant's admin has set, in the same order.
+    pub(crate) confined_passwords: Vec<(SlowHash, Tenant)>,
     /// API tokens by identifier.
     pub(crate) tokens: BTreeMap<String, ApiToken>,
     pub(crate) role_names: BTreeSet<String>,
@@ -47,6 +50,7 @@ impl User {
             no_password: false,
             passwords: Vec::new(),
             slow_hashes: Vec::new(),
+            confined_passwords: Vec::new(),
             tokens: BTreeMap::new(),
             role_names: BTreeSet::new(),
             roles: Vec::new(),

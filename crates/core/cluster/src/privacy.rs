@@ -67,6 +67,9 @@ pub struct LegalHold {
     /// Its namespace was deleted. It also holds in a later one of that name, whose tenant cannot see or remove it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_orphaned: bool,
+    /// Only the cluster's admins can remove it. Needs `Feature::LockedHolds`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_locked: bool,
 }
 
 impl LegalHold {
@@ -283,7 +286,10 @@ impl PrivacyPolicy {
         }
         if !self.holds.values().any(|known| known == hold) {
             if hold.namespace.is_some() && !hold.is_orphaned {
-                let is_sibling = |known: &&LegalHold| known.namespace == hold.namespace && !known.is_orphaned;
+                // Locked holds are counted apart, so that a tenant cannot use up their number.
+                let is_sibling = |known: &&LegalHold| {
+                    known.namespace == hold.namespace && known.is_locked == hold.is_locked && !known.is_orphaned
+                };
                 check_rule_limit(self.holds.values().filter(is_sibling).count())?;
             }
             let id = self.next_id()?;
@@ -345,12 +351,28 @@ mod tests {
                 reason: "litigation".into(),
                 namespace: None,
                 is_orphaned: false,
+                is_locked: false,
             }),
         };
         assert!(map(&[""]).after(&hold("ada".to_owned())).is_err());
         let held = after(&map(&[""]), hold(Pseudonym(1).to_string()));
         assert!(held.privacy.holds.values().map(|hold| &hold.pseudonym).eq([&Pseudonym(1).to_string()]));
         assert!(after(&held, AdminCommand::Privacy { change: PrivacyChange::Remove(1) }).privacy.holds.is_empty());
+    }
+
+    #[test]
+    fn a_locked_hold_needs_its_version_and_none_of_the_tenants_number() {
+        let hold = |number: usize, is_locked| {
+            let (pseudonym, namespace) = (Pseudonym(number as u128).to_string(), Some("default".to_owned()));
+            let hold = LegalHold { pseudonym, reason: "case".into(), namespace, is_orphaned: false, is_locked };
+            AdminCommand::Privacy { change: PrivacyChange::AddHold(hold) }
+        };
+        let full = (0..NAMESPACE_RULES_MAX).fold(map(&[""]), |map, number| after(&map, hold(number, false)));
+        assert!(full.after(&hold(NAMESPACE_RULES_MAX, false)).is_err());
+        assert!(!String::from_utf8_lossy(&full.to_json()).contains("is_locked"));
+        assert_eq!(after(&full, hold(0, true)).privacy.holds.len(), NAMESPACE_RULES_MAX + 1);
+        let old = ClusterMap { cluster_version: ClusterVersion(Feature::LockedHolds as u32 - 1), ..full };
+        assert_eq!(old.after(&hold(0, true)), Err(Refusal::NotYet(Feature::LockedHolds)));
     }
 
     #[test]

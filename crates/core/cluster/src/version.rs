@@ -186,6 +186,9 @@ impl ClusterVersion {
             {
                 Feature::Sites
             }
+            AdminCommand::Privacy { change: crate::PrivacyChange::AddHold(hold) } if hold.is_locked => {
+                Feature::LockedHolds
+            }
             AdminCommand::Privacy { change } if change.is_extended() => Feature::ExtendedPrivacyRules,
             AdminCommand::Split { .. } => Feature::Splits,
             AdminCommand::CreateKeyspace { .. } | AdminCommand::LimitKeyspace { .. } => Feature::Keyspaces,

@@ -6,9 +6,11 @@
 pub mod checkpoint;
 mod derive;
 mod digest;
+mod size;
 
 pub use derive::{outside_key, with_derived_records};
 pub use digest::DigestPage;
+pub use size::SizePage;
 
 use crate::coordination::Document;
 use crate::directory::read_directory;

@@ -136,9 +136,9 @@ pub use status::{
 };
 pub use token::{CreateToken, JoinToken};
 pub use user::{
-    ALL_NAMESPACES, ApiToken, ApiTokenList, ChangePassword, CreateApiToken, CreateRole, CreateUser, EtcdUser,
-    EtcdUserList, NewApiToken, PASSWORD_CHARS_MAX, PASSWORD_CHARS_MIN, RevokeCertificate, RevokedCertificates, Role,
-    RoleList, Secret, UpdateRole, UpdateUser, User, UserList, WhoAmI,
+    ALL_NAMESPACES, ApiToken, ApiTokenList, ChangePassword, ConfinedCredential, CreateApiToken, CreateRole, CreateUser,
+    EtcdUser, EtcdUserList, NewApiToken, PASSWORD_CHARS_MAX, PASSWORD_CHARS_MIN, RevokeCertificate,
+    RevokedCertificates, Role, RoleList, Secret, UpdateRole, UpdateUser, User, UserList, WhoAmI,
 };
 pub use user_session::{
     ChangedUserSession, CreateUserSession, InspectUserSession, IssuedUserSession, OnSessionLimit, ReadUserSession,

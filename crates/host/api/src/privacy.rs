@@ -54,6 +54,9 @@ pub struct LegalHold {
     /// The namespace in which it holds; null for all.
     #[serde(default)]
     pub namespace: Option<String>,
+    /// Whether it is locked against removal by a tenant's admin.
+    #[serde(default)]
+    pub locked: bool,
 }
 
 /// Adds a rule that maps keys to subjects.
@@ -89,6 +92,9 @@ pub struct AddLegalHold {
     /// Holds the subject in this namespace only. A tenant's admin who manages several namespaces must name one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub namespace: Option<String>,
+    /// The namespace's tenant sees the hold, but cannot remove it. Needs the right `admin`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub locked: bool,
 }
 
 /// Assigns a key to a subject, or takes that back.

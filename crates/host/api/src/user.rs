@@ -73,6 +73,20 @@ pub struct User {
     /// Why it cannot work in its home, if so.
     #[serde(default)]
     pub home_problem: Option<String>,
+    /// Its credentials that do not give all that it has.
+    #[serde(default)]
+    pub confined_credentials: Vec<ConfinedCredential>,
+}
+
+/// A password or API token that a tenant's admin issued. It gives nothing outside that admin's namespaces, and no right but `manage`.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct ConfinedCredential {
+    /// The user that it logs in as.
+    pub user: String,
+    /// The API token's identifier; null for a password.
+    pub token: Option<String>,
+    /// The namespaces to which it is confined.
+    pub namespaces: Vec<String>,
 }
 
 /// The users that were made through etcd's auth API.
@@ -165,6 +179,9 @@ pub struct Role {
     /// Those of its namespaces that do not exist.
     #[serde(default)]
     pub unknown_namespaces: Vec<String>,
+    /// The credentials of its holders that do not give all that it has.
+    #[serde(default)]
+    pub confined_credentials: Vec<ConfinedCredential>,
 }
 
 /// All roles.

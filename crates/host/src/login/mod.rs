@@ -170,7 +170,7 @@ async fn verify_password(node: &Node, name: &[u8], password: &Bytes) -> Result<I
     let auth = &node.config.auth;
     let root_password = auth.root_password.filter(|_| name == ROOT_USER);
     if root_password.is_some_and(|digest| digest.matches(&Digest::of(password))) {
-        return Ok(Identity { name: Bytes::from_static(ROOT_USER), proof: Proof::RootPassword, expires: None });
+        return Ok(Identity::new(Bytes::from_static(ROOT_USER), Proof::RootPassword));
     }
     let users = node.gateway.users.get();
     let rejection = match users.check_password(name, password) {
@@ -197,7 +197,7 @@ async fn verify_slow_hashes(node: &Node, users: &Users, name: &[u8], password: &
     let hash = hasher.find(user.slow_hashes(), password).await?;
     // The password may have been changed meanwhile.
     let is_current = node.gateway.users.get().get(name).is_some_and(|now| now.slow_hashes().contains(hash));
-    is_current.then(|| Identity { name: user.name.clone(), proof: Proof::Password, expires: None })
+    is_current.then(|| user.identity_by_password(hash))
 }
 
 /// A node that has no user list yet cannot tell that credentials are wrong.

@@ -31,7 +31,7 @@ pub async fn verify(node: &Node, jwt: &str) -> Result<Identity, LoginError> {
         number => LoginError::Refused(format!("[oidc.{number}]: {refusal}")),
     })?;
     let name = [OIDC_PREFIX, qualified_name(&node.config.oidc, settings, &name)?.as_bytes()].concat().into();
-    Ok(Identity { name, proof: Proof::Oidc { roles }, expires: Some(expires) })
+    Ok(Identity { expires: Some(expires), ..Identity::new(name, Proof::Oidc { roles }) })
 }
 
 /// A name that no user of another issuer can have.

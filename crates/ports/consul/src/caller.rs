@@ -71,7 +71,7 @@ impl Client {
     pub fn caller(&self, node: &Node, login: Option<&Login>, namespace: &str) -> Result<Caller, Error> {
         let Some(login) = login else {
             let Some(user) = anonymous(node) else { return Ok(Caller::Anonymous) };
-            let identity = Identity { name: user.name.clone(), proof: Proof::Anonymous, expires: None };
+            let identity = Identity::new(user.name.clone(), Proof::Anonymous);
             return Ok(Caller::Cluster(Arc::new(ClusterUser::new(identity, &user, namespace))));
         };
         let user = self.user(node, login).ok_or_else(|| Error::denied(UNKNOWN_TOKEN))?;
@@ -90,8 +90,7 @@ impl Client {
 fn anonymous(node: &Node) -> Option<Arc<User>> {
     let role = node.config.registry.anonymous_role.clone().filter(|_| node.config.auth.required)?;
     // Like a user of an identity provider, it is not stored and has only roles.
-    let identity =
-        Identity { name: Bytes::from_static(ANONYMOUS), proof: Proof::Oidc { roles: vec![role] }, expires: None };
+    let identity = Identity::new(Bytes::from_static(ANONYMOUS), Proof::Oidc { roles: vec![role] });
     node.gateway.users.get().resolve(&identity, clock::wall())
 }
 

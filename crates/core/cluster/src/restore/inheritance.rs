@@ -72,6 +72,12 @@ impl Inheritance {
         !self.holds.is_empty()
     }
 
+    /// Whether it needs `Feature::LockedHolds`.
+    #[must_use]
+    pub fn has_locked_holds(&self) -> bool {
+        self.holds.iter().any(|hold| hold.is_locked)
+    }
+
     /// What the operator must know when `target` inherits this.
     #[must_use]
     pub fn notes(&self, target: &ClusterMap, now: WallMs) -> Vec<String> {

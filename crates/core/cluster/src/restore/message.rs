@@ -50,6 +50,11 @@ pub enum RestoreStep {
     Checkpoint(u32, CheckpointStep),
     /// To a drill's shard or its original: asks for a `state::restore::DigestPage`. The payload is its first key.
     Digest,
+    /// To a hidden shard: asks for the logical size of a page of its records. The payload is a cursor, at first empty. Needs
+    /// `Feature::RestoreQuotas`.
+    ///
+    /// The reply is the bytes and the next cursor, which is empty after the last page; or nil if the sender has to ask again.
+    Measure,
     /// To a hidden shard: makes the loaded records those of a shard of this cluster. The payload is a new secret for etcd auth tokens.
     ///
     /// The reply is a log index at which the shard is complete, or 0 if the sender has to ask again.

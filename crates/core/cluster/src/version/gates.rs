@@ -140,6 +140,12 @@ impl Feature {
     pub const ValidatedReads: Feature = Feature::Version26;
     /// Shards renew their subscriptions to each other's keys, instead of running blocked commands again.
     pub const SubscriptionRenewals: Feature = Feature::Version26;
+    /// Passwords and API tokens that stay within the namespaces of the tenant's admin who issued them.
+    pub const ConfinedCredentials: Feature = Feature::Version26;
+    /// Legal holds that a tenant's admin cannot remove. An earlier release would drop the lock.
+    pub const LockedHolds: Feature = Feature::Version26;
+    /// Hidden shards report their size, so that a tenant's restore respects its storage quota.
+    pub const RestoreQuotas: Feature = Feature::Version26;
     /// Users whose pipelines are ordered by key.
     pub const OrderByKey: Feature = Feature::Version26;
     /// A transaction copies a large renamed collection in pages, before it prepares.

@@ -16,7 +16,7 @@ use crate::revocations::Credentials;
 use bytes::Bytes;
 use cluster::{Layout, RestoreMessage, RestoreStep};
 use command::{Fault, Reply};
-use state::restore::{self, DigestPage, Progress, RevisionClock};
+use state::restore::{self, DigestPage, Progress, RevisionClock, SizePage};
 use state::{Evaluated, Merged};
 use storage::{Batch, EngineError, View};
 
@@ -92,6 +92,7 @@ impl Restore {
                 let page = DigestPage::read(&store.read(), state.applied.index, &payload)?;
                 Answer::Behind(Reply::Bulk(page.encode()))
             }
+            RestoreStep::Measure => Answer::Behind(measure(state, progress, &payload)?),
             RestoreStep::Finish { parts, .. } if parts != progress.parts => {
                 Answer::Behind(Reply::Error(format!("ERR the shard has {} of {parts} parts", progress.parts).into()))
             }
@@ -207,6 +208,17 @@ fn finish_loading(
         Layout::Colocated | Layout::System => Batch::default(),
     };
     Ok(Answer::With(Reply::Integer(0), batch, Progress { is_finished: true, ..progress }))
+}
+
+fn measure(state: &AppliedState, progress: Progress, cursor: &[u8]) -> Result<Reply, EngineError> {
+    let view = state.store.read();
+    // Parts bypass the overlay.
+    if Progress::read(&view)? != progress {
+        return Ok(Reply::Null);
+    }
+    let page =
+        if state.handle.layout.is_redis() { SizePage::of_redis(&view, cursor) } else { SizePage::of_etcd(&view) }?;
+    Ok(Reply::Array(vec![Reply::unsigned(page.bytes), Reply::Bulk(page.next)]))
 }
 
 fn seal(view: &dyn View, progress: Progress, restore: u32, replace: bool) -> Result<Answer, EngineError> {

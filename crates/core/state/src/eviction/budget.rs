@@ -220,6 +220,11 @@ impl Budget {
         self.is_counting() && FIRST[..] <= *key && *key < self.reached[..]
     }
 
+    /// The first key of the records that are counted, and the end of their range.
+    pub(crate) fn counted_range() -> (&'static [u8], &'static [u8]) {
+        (&FIRST, &END)
+    }
+
     /// Whether everything is counted.
     #[must_use]
     pub fn is_complete(&self) -> bool {

@@ -54,7 +54,7 @@ impl Gateway {
     }
 
     /// As `Users::resolve`, except for what Redis does differently: its clients stay logged in when their user is switched
-    /// off or gets a password. That holds for users without roles, unless authentication is required.
+    /// off or gets a password. That holds for users without roles, unless authentication is required or the password is confined.
     pub(super) fn current_user(&self, users: &Users, identity: &Identity, now: WallMs) -> Option<Arc<User>> {
         let stored = users.get(&identity.name);
         match identity.proof {
@@ -62,7 +62,9 @@ impl Gateway {
             Proof::Anonymous => stored
                 .filter(|user| user.is_enabled() || !user.has_roles() || user.name == access::DEFAULT_USER)
                 .cloned(),
-            Proof::Password if stored.is_some_and(|user| self.follows_redis(user)) => stored.cloned(),
+            Proof::Password if identity.tenant.is_none() && stored.is_some_and(|user| self.follows_redis(user)) => {
+                stored.cloned()
+            }
             _ => users.resolve(identity, now),
         }
     }

@@ -82,6 +82,7 @@ fn check_version(rules: &[Bytes], version: ClusterVersion) -> Result<(), Reply> 
         let why = format!("need cluster version {}; `polder cluster upgrade` says how to get there", needed as u32);
         Err(error(format!("ERR rules for {what} {why}")))
     };
+    check(Feature::ConfinedCredentials, "confined credentials", access::is_confined_rule)?;
     check(Feature::OrderByKey, "the order of pipelines", access::is_order_rule)?;
     check(Feature::ReadConsistency, "namespaces and consistency", access::is_scope_rule)?;
     check(Feature::Identity, "roles, API tokens and Argon2id hashes", access::is_identity_rule)

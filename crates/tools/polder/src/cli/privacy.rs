@@ -113,6 +113,9 @@ pub enum HoldCommand {
         /// Hold the subject only in this namespace [default: all]
         #[arg(long, value_name = "NAME")]
         namespace: Option<String>,
+        /// Do not let the namespace's tenant remove the hold
+        #[arg(long)]
+        locked: bool,
     },
     /// Remove a hold
     Remove {

@@ -3,7 +3,7 @@
 use crate::admin::{Failure, Output, call};
 use crate::cli::{HoldCommand, PrivacyRuleCommand, RetentionCommand};
 use crate::confirm::{self, Confirmation};
-use crate::table::{row, table_or};
+use crate::table::{add_column, row, table_or};
 use api::{AddLegalHold, AddPrivacyRule, Client, PrivacyPolicy, SetRetention};
 use serde_json::json;
 use std::time::Duration;
@@ -73,8 +73,8 @@ pub fn retention(client: &Client, command: Option<RetentionCommand>, as_json: bo
 pub fn hold(client: &Client, command: Option<HoldCommand>) -> Result<Output, Failure> {
     let policy = call(client, |client| match command.unwrap_or(HoldCommand::List) {
         HoldCommand::List => client.privacy().policy(),
-        HoldCommand::Add { subject, reason, namespace } => {
-            client.privacy().add_legal_hold(&AddLegalHold { subject, reason, namespace })
+        HoldCommand::Add { subject, reason, namespace, locked } => {
+            client.privacy().add_legal_hold(&AddLegalHold { subject, reason, namespace, locked })
         }
         HoldCommand::Remove { id } => client.privacy().remove_legal_hold(id).and_then(|()| client.privacy().policy()),
     })?;
@@ -85,6 +85,13 @@ pub fn hold(client: &Client, command: Option<HoldCommand>) -> Result<Output, Fai
             .iter()
             .map(|hold| row([&hold.id, &hold.pseudonym, &hold.namespace.as_deref().unwrap_or("*"), &hold.reason])),
     );
+    if policy.holds.iter().any(|hold| hold.locked) {
+        add_column(
+            &mut rows,
+            "locked",
+            policy.holds.iter().map(|hold| if hold.locked { "yes" } else { "no" }.to_owned()),
+        );
+    }
     Ok(Output { text: table_or(&rows, "There are no legal holds."), json: json!({ "holds": policy.holds }) })
 }
 

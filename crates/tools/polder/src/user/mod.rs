@@ -8,8 +8,8 @@ use crate::cli::{ListingArgs, PasswordArgs, TokenCommand, UserCertCommand, UserC
 use crate::clock::millis;
 use crate::table::{row, table};
 use api::{
-    ApiToken, ApiTokenList, ChangePassword, Client, CreateApiToken, CreateUser, EtcdUserList, Right, UpdateUser, User,
-    WhoAmI,
+    ApiToken, ApiTokenList, ChangePassword, Client, ConfinedCredential, CreateApiToken, CreateUser, EtcdUserList,
+    Right, UpdateUser, User, WhoAmI,
 };
 use serde_json::json;
 use std::path::Path;
@@ -71,6 +71,19 @@ fn warn_of_unknown(namespaces: &[String]) {
     namespaces.iter().for_each(|name| {
         eprintln!("warning: there is no namespace {}; check the spelling, or create it", escape(name))
     });
+}
+
+fn warn_of_confined(credentials: &[ConfinedCredential]) {
+    for ConfinedCredential { user, token, namespaces } in credentials {
+        let (credential, remedy) = match token {
+            Some(id) => (format!("token {id}"), "create a new one"),
+            None => ("a password".to_owned(), "set a new one"),
+        };
+        let namespaces = list(namespaces, ", ");
+        eprintln!(
+            "warning: a tenant's admin issued {credential} of {user}, so it stays within {namespaces}; for more, {remedy}"
+        );
+    }
 }
 
 fn set_password(client: &Client, name: Option<String>, source: &PasswordArgs, add: bool) -> Result<Output, Failure> {
@@ -184,6 +197,7 @@ fn render_list(users: &[User]) -> String {
 
 fn show(user: &User) -> Output {
     warn_of_unknown(&user.unknown_namespaces);
+    warn_of_confined(&user.confined_credentials);
     if let Some(problem) = &user.home_problem {
         eprintln!("warning: {}; change or remove the home with `polder user home`", escape(problem));
     }

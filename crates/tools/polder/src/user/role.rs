@@ -103,6 +103,7 @@ fn render_list(roles: &[Role]) -> String {
 
 fn show(role: &Role) -> Output {
     super::warn_of_unknown(&role.unknown_namespaces);
+    super::warn_of_confined(&role.confined_credentials);
     let rows = [
         row([&"role", &role.name]),
         row([&"built in", &built_in(role)]),

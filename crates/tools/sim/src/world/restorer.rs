@@ -279,6 +279,7 @@ fn inheritance(map: &ClusterMap, restored: &str) -> Option<Inheritance> {
         pseudonym: privacy::Pseudonym(1).to_string(),
         reason: "litigation".to_owned(),
         namespace: Some(name.to_owned()),
+        is_locked: false,
         is_orphaned: name == deleted,
     };
     backup.privacy.holds = BTreeMap::from([(1, hold(deleted)), (2, hold(restored))]);

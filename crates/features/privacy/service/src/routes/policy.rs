@@ -32,11 +32,12 @@ pub(super) fn describe(map: &ClusterMap, scope: &Scope) -> PrivacyPolicy {
         max_age_seconds: rule.limit.max_age_ms / 1_000,
     });
     let holds = map.privacy.holds.clone().into_iter().filter(|(_, hold)| scope.has_hold(hold));
-    let holds = holds.map(|(id, cluster::LegalHold { pseudonym, reason, namespace, .. })| LegalHold {
+    let holds = holds.map(|(id, cluster::LegalHold { pseudonym, reason, namespace, is_locked, .. })| LegalHold {
         id,
         pseudonym,
         reason,
         namespace,
+        locked: is_locked,
     });
     PrivacyPolicy {
         rules: rules.filter(|rule| scope.has(&rule.namespace)).collect(),
@@ -67,14 +68,17 @@ pub async fn set_retention(node: &Node, scope: &Scope, request: SetRetention) ->
 }
 
 pub async fn add_hold(node: &Node, scope: &Scope, request: AddLegalHold) -> Result<PrivacyPolicy, Error> {
-    let AddLegalHold { subject, reason, namespace } = request;
+    let AddLegalHold { subject, reason, namespace, locked } = request;
+    if locked && !scope.is_cluster() {
+        return Err(Error::new(ErrorCode::PermissionDenied, "locking a legal hold needs the right 'admin'"));
+    }
     let (pseudonym, map) = (identify(node, &subject).await?, current_map(node).await?);
     let namespace = choose_namespace(node, &map, scope, namespace)?;
     if check_scopes(&map).is_ok() {
         let unavailable = || Error::new(ErrorCode::Unavailable, "the system shard did not store the hold's key");
         crate::job::legal_holds::store_key(node).await.ok_or_else(unavailable)?;
     }
-    let hold = cluster::LegalHold { pseudonym, reason, namespace, is_orphaned: false };
+    let hold = cluster::LegalHold { pseudonym, reason, namespace, is_orphaned: false, is_locked: locked };
     commit(node, PrivacyChange::AddHold(hold)).await?;
     Ok(get(node, scope))
 }
@@ -99,6 +103,10 @@ pub async fn remove_retention(node: &Node, scope: &Scope, id: &str) -> Result<()
 pub async fn remove_hold(node: &Node, scope: &Scope, id: &str) -> Result<(), Error> {
     let hold = find(id, "legal hold", describe(&*current_map(node).await?, scope).holds, |hold| hold.id)?;
     node.audit.describe_change(|event| event.with_detail(&hold.pseudonym));
+    if hold.locked && !scope.is_cluster() {
+        let why = format!("legal hold {} is locked; only the cluster's admins can remove it", hold.id);
+        return Err(Error::new(ErrorCode::PermissionDenied, why));
+    }
     commit(node, PrivacyChange::Remove(hold.id)).await
 }
 

@@ -4,6 +4,7 @@ mod drill;
 mod erased;
 mod parts;
 mod publish;
+mod quota;
 mod sites;
 mod standby;
 

@@ -2,8 +2,10 @@
 //!
 //! Every step can be repeated, so a client that gets no answer sends the whole request again.
 
-use super::{UsersToImport, ask, for_each_shard, invalid, names_of, namespace_of, not_empty, running, serving_shards};
-use api::{AccessChanges, Error, ErrorCode, PublishRestore};
+use super::{
+    UsersToImport, ask, for_each_shard, invalid, names_of, namespace_of, not_empty, quota, running, serving_shards,
+};
+use api::{AccessChanges, Error, ErrorCode, Operation, PublishRestore};
 use bytes::Bytes;
 use cluster::{
     AdminCommand, ClusterMap, Control, Feature, Layout, NamespaceId, Refusal, RestoreChange, RestoreMessage,
@@ -20,7 +22,7 @@ use std::sync::Arc;
 use stdx::ShardId;
 
 /// A shard answers "ask again" while its last part is applied, and once more for the entry that finishes it.
-const FINISH_ATTEMPTS: usize = 5;
+pub(super) const APPLY_ATTEMPTS: usize = 5;
 
 /// Whether the restore that had these shards was published rather than aborted.
 pub(super) fn is_published(map: &ClusterMap, mut shards: impl Iterator<Item = u32>) -> bool {
@@ -37,15 +39,14 @@ pub(super) async fn publish(
     let access = users.as_ref().map(|users| users.preview(node)).transpose()?.unwrap_or_default();
     let parts: BTreeMap<u32, u64> = request.shards.iter().map(|shard| (shard.id, shard.parts)).collect();
     let map = catch_up(node).await;
-    if (request.inheritance.is_some() || !request.rolled_back.is_empty())
-        && !map.cluster_version.allows(Feature::RestoredSettings)
-    {
-        return Err((&Refusal::NotYet(Feature::RestoredSettings)).into());
-    }
+    check_version(&map, &request, users.as_ref())?;
     let namespaces = names_of(&map, parts.keys().copied().map(ShardId));
     node.audit
         .describe_change(|event| event.with_detail(json!({ "namespaces": namespaces, "access": access }).to_string()));
 
+    if !caller.scope(Operation::StartRestoreJob).is_cluster() {
+        quota::check(node, &map, id).await?;
+    }
     if let Err(error) = commit(node, &map, id, &parts, users.as_ref(), &request).await {
         let map = catch_up(node).await;
         if !(map.has_restore_ended(id) && is_published(&map, parts.keys().copied())) {
@@ -59,6 +60,21 @@ pub(super) async fn publish(
         node.spread_users(&users).await;
     }
     Ok(access)
+}
+
+/// Refuses what a node of the cluster may be unable to read.
+fn check_version(map: &ClusterMap, request: &PublishRestore, users: Option<&UsersToImport>) -> Result<(), Error> {
+    let needs = [
+        (Feature::RestoredSettings, request.inheritance.is_some() || !request.rolled_back.is_empty()),
+        (Feature::LockedHolds, request.inheritance.as_ref().is_some_and(|it| it.has_locked_holds())),
+        (Feature::ConfinedCredentials, users.is_some_and(|it| it.users.have_confined_credentials())),
+    ];
+    let missing = needs.into_iter().find(|(feature, is_needed)| *is_needed && !map.cluster_version.allows(*feature));
+    missing.map_or(Ok(()), |(feature, _)| Err((&Refusal::NotYet(feature)).into()))
+}
+
+pub(super) fn not_applied(shard: ShardId) -> Error {
+    Error::new(ErrorCode::Unavailable, format!("{shard} has not applied its last part yet"))
 }
 
 async fn commit(
@@ -121,19 +137,19 @@ async fn keep_revocations(node: &Node, map: &ClusterMap, hidden: ShardId, is_sea
     if node::revocations::carry(send, replaced.filter(|_| is_sealed), hidden).await? {
         return Ok(());
     }
-    Err(Error::new(ErrorCode::Unavailable, format!("{hidden} has not applied its last part yet")))
+    Err(not_applied(hidden))
 }
 
 /// Returns a log index at which the shard is complete.
 async fn finish(node: &Node, shard: ShardId, step: RestoreStep) -> Result<u64, Error> {
     let secret = host::keys::random::<32>().map_err(|error| Error::new(ErrorCode::Internal, error.to_string()))?;
     let message = RestoreMessage { step, payload: Bytes::copy_from_slice(&secret) };
-    for _ in 0..FINISH_ATTEMPTS {
+    for _ in 0..APPLY_ATTEMPTS {
         if let Reply::Integer(index @ 1..) = ask(node, shard, message.clone()).await? {
             return Ok(index.unsigned_abs());
         }
     }
-    Err(Error::new(ErrorCode::Unavailable, format!("{shard} has not applied its last part yet")))
+    Err(not_applied(shard))
 }
 
 /// Seals the shards that are replaced. Returns them, and the last etcd revision of each namespace.

@@ -2,7 +2,7 @@
 //!
 //! Passwords and tokens are hashed on this node, so that no secret reaches the log or a peer. A change is answered once it is
 //! committed and has been sent to the reachable nodes. The change of a tenant's admin carries its namespaces, and the system shard
-//! confines it to those.
+//! confines it to those. The credentials that it issues are confined to them too.
 
 pub mod etcd_users;
 mod rules;
@@ -125,6 +125,11 @@ struct Editor<'a> {
 }
 
 impl<'a> Editor<'a> {
+    /// The tenant to which new credentials are confined.
+    fn issuer(&self) -> Option<&'a Tenant> {
+        self.views.tenant.filter(|_| self.views.map.cluster_version.allows(Feature::ConfinedCredentials))
+    }
+
     async fn create_user(&self, request: CreateUser) -> Result<api::User, Error> {
         let CreateUser { name, password, roles, home } = request;
         rules::check_new_name(&name)?;
@@ -143,7 +148,7 @@ impl<'a> Editor<'a> {
             let has_role = kept.chain(request.grant.clone()).any(|role| !request.revoke.contains(&role));
             anchor = tenant.namespaces.first().filter(|_| !has_own && !has_role && request.home.is_none());
         }
-        let mut rules = rules::of_user(self.node, request).await?;
+        let mut rules = rules::of_user(self.node, request, self.issuer()).await?;
         rules.extend(anchor.map(|namespace| format!("namespaces={namespace}")));
         self.commit(change, name, rules).await?.user(name)
     }
@@ -168,8 +173,9 @@ impl<'a> Editor<'a> {
         let random = host::keys::random().map_err(|error| Error::new(ErrorCode::Internal, error.to_string()))?;
         let now = clock::wall();
         let expires = ttl_ms.map(|ttl_ms| WallMs(now.0.saturating_add(ttl_ms)));
-        let (token, text) =
+        let (mut token, text) =
             ApiToken::issue(&random, &label, now, expires).map_err(|why| invalid(format!("`label`: {why}")))?;
+        token.tenant = self.issuer().cloned();
         self.commit(Change::UpdateUser, &user, vec![token.rule()]).await?;
         Ok(NewApiToken { token: Secret(text), stored: views::token(&user, &token) })
     }
@@ -188,14 +194,22 @@ impl<'a> Editor<'a> {
 }
 
 /// Only a caller that has just given its password may choose another: a token or certificate must not outlive its revocation that way.
+///
+/// A confined password replaces only those with the same confinement, and passes that on.
 async fn change_password(node: &Arc<Node>, caller: &Caller, request: ChangePassword) -> Result<(), Error> {
     caller.require(Access::Login)?;
     let Some(identity) = caller.identity.as_ref().filter(|identity| identity.proof == Proof::Password) else {
         let why = "changing your own password needs a login with the current one; root's is in auth.root_password_file";
         return Err(Error::new(ErrorCode::PermissionDenied, why));
     };
-    let rules =
-        rules::of_user(node, api::UpdateUser { password: Some(request.password), ..Default::default() }).await?;
+    let tenant = identity.tenant.as_ref();
+    let confined = caller.user.iter().flat_map(|user| user.confined_passwords());
+    let mut rules =
+        Vec::from_iter(confined.filter(|(_, own)| Some(*own) == tenant).map(|(hash, _)| format!("!{hash}")));
+    let (password, keep_passwords) = (Some(request.password), Some(tenant.is_some()));
+    rules.extend(
+        rules::of_user(node, api::UpdateUser { password, keep_passwords, ..Default::default() }, tenant).await?,
+    );
     commit(node, Change::UpdateUser, identity.name.clone(), rules).await.map(drop)
 }
 

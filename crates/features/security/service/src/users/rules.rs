@@ -1,7 +1,7 @@
 //! Turns the bodies of requests into the rules of a change.
 
 use super::invalid;
-use access::ROOT_USER;
+use access::{ROOT_USER, Tenant};
 use api::{ALL_NAMESPACES, Error, ErrorCode, PASSWORD_CHARS_MAX, PASSWORD_CHARS_MIN, Secret, UpdateRole, UpdateUser};
 use host::Node;
 use host::admin::access::to_model;
@@ -20,7 +20,8 @@ pub fn check_new_name(name: &str) -> Result<(), Error> {
     Ok(())
 }
 
-pub async fn of_user(node: &Node, request: UpdateUser) -> Result<Vec<String>, Error> {
+/// A new password is confined to `tenant`.
+pub async fn of_user(node: &Node, request: UpdateUser, tenant: Option<&Tenant>) -> Result<Vec<String>, Error> {
     let UpdateUser { enabled, password, keep_passwords, grant, revoke, home, remove_home } = request;
     if remove_home && home.is_some() {
         return Err(invalid("give `home` or `remove_home`, not both"));
@@ -30,7 +31,7 @@ pub async fn of_user(node: &Node, request: UpdateUser) -> Result<Vec<String>, Er
         rules.push("resetpass".to_owned());
     }
     if let Some(password) = password {
-        rules.push(hash(node, password).await?);
+        rules.push(access::confined_credential(&hash(node, password).await?, tenant));
     }
     rules.extend(home.map(|namespace| format!("home={namespace}")));
     rules.extend(grant.iter().map(|role| format!("+role={role}")));

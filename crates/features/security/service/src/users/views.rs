@@ -3,7 +3,7 @@
 use super::refusal;
 use access::{Identity, Refused, Tenant, Users};
 use api::{ALL_NAMESPACES, Access, ApiToken, ApiTokenList, Error, RevokedCertificates, Right};
-use api::{Role, RoleList, User, UserList, WhoAmI};
+use api::{ConfinedCredential, Role, RoleList, User, UserList, WhoAmI};
 use cluster::{ClusterMap, Layout};
 use host::admin::access::{Caller, to_model};
 use std::sync::Arc;
@@ -94,8 +94,22 @@ impl Views<'_> {
             rules: user.permission_rules().iter().map(|rule| text(rule)).filter(is_informative).collect(),
             unknown_namespaces: self.unknown(user.own_namespaces().into_iter().flatten()),
             home_problem: self.home_problem(user),
+            confined_credentials: self.confined_credentials(user, |tenant| tenant.owns_user(user)),
             name,
         }
+    }
+
+    /// A user's confined credentials, except for those whose tenant passes `covers`.
+    fn confined_credentials(&self, user: &access::User, covers: impl Fn(&Tenant) -> bool) -> Vec<ConfinedCredential> {
+        let passwords = user.confined_passwords().map(|(_, tenant)| (None, tenant));
+        let tokens = user.tokens().filter_map(|token| Some((Some(token.id.clone()), token.tenant.as_ref()?)));
+        let is_shown = |name: &&String| self.tenant.is_none_or(|own| own.has(name));
+        let describe = |(token, tenant): (_, &Tenant)| ConfinedCredential {
+            user: text(&user.name),
+            token,
+            namespaces: tenant.namespaces.iter().filter(is_shown).cloned().collect(),
+        };
+        passwords.chain(tokens).filter(|(_, tenant)| !covers(tenant)).map(describe).collect()
     }
 
     fn home_problem(&self, user: &access::User) -> Option<String> {
@@ -119,14 +133,16 @@ impl Views<'_> {
     }
 
     fn describe_role(&self, role: &access::Role) -> Role {
-        let holders = self.visible_users().filter(|user| user.role_names().any(|name| name == role.name));
+        let holders = || self.visible_users().filter(|user| user.role_names().any(|name| name == role.name));
+        let confined = holders().flat_map(|user| self.confined_credentials(user, |tenant| tenant.owns_role(role)));
         Role {
             name: role.name.clone(),
             built_in: role.is_built_in(),
             rights: rights(|right| role.rights().any(|own| own == to_model(right)), role.manages()),
             namespaces: role.namespaces().unwrap_or(vec![ALL_NAMESPACES]).into_iter().map(str::to_owned).collect(),
             rules: role.data_rules().iter().map(|rule| text(rule)).collect(),
-            users: holders.map(|user| text(&user.name)).collect(),
+            users: holders().map(|user| text(&user.name)).collect(),
+            confined_credentials: confined.collect(),
             unknown_namespaces: self.unknown(role.namespaces().unwrap_or_default()),
         }
     }
