@@ -54,7 +54,7 @@ OPERATIONS = {
         RestoreCertificate UpdateAuditPolicy AddAuditRule RemoveAuditRule StartBackup PauseBackups StopBackup
         DismissBackupForks
         UpdateMetering SetPrices DeletePrices SetBill DeleteBill
-        PreviewNamespaceLoss PreviewPrivacyRule PreviewRetention PreviewErasure ListEtcdUsers
+        PreviewNamespaceLoss PreviewPrivacyRule PreviewRetention PreviewErasure PreviewAuditPolicy ListEtcdUsers
         InspectBackup ListRestoreJobs PreviewRestoreJob StartRestoreJob CancelRestoreJob
         TakeOverStandby ArrangeStandby ClaimStandbyShard SaveStandby BeginDrill CompareDrill
         BeginRestore CancelRestore RenewRestore LoadRestorePart PublishRestore""",

@@ -140,6 +140,7 @@ pub const PARTS: &[Part] = &[
     gate("console-api", Cases("test_console_api.py"), &[Binary], "sizes of namespaces, ranges of history, restore jobs"),
     gate("tenant-data", Cases("test_tenant_data.py"), &[Binary], "scoped erasures, rules, previews, logins and Polder's own state"),
     gate("tenant-admins", Cases("test_tenant_admins.py"), &[Binary], "no operation reaches another tenant"),
+    gate("previews", Cases("test_previews.py"), &[Binary], "every command that destroys has a dry run, and asks on a terminal"),
     gate("harness", Py("harness_test"), &[], "the checkers of the end-to-end tests"),
     gate("chaos", Py("chaos"), &[Redis, Etcd, Binary], "polder chaos: a local run, the user's commands, refusals, Ctrl-C, undecided runs"),
     gate("chaos-available", Cases("test_chaos_available.py"), &[Binary], "three regions take writes through a partition and restarts, and converge"),

@@ -9,6 +9,7 @@ declare namespace Api {
     users: NameChanges;
   }
   interface AddLegalHold {
+    locked?: boolean;
     namespace?: string | null;
     reason: string;
     subject: string;
@@ -156,6 +157,14 @@ declare namespace Api {
     time: string;
     type: "record";
     user: string;
+  }
+  interface AuditRemoval {
+    is_estimate: boolean;
+    policy: AuditPolicy;
+    records: number;
+    removed: number;
+    shortens: boolean;
+    until_ms: number | null;
   }
   interface AuditRule {
     id: number;
@@ -308,6 +317,11 @@ declare namespace Api {
   }
   type ComparisonState = "unknown" | "running" | "equal" | "differed" | "incomplete" | "single_replica";
   type Conditions = "refuse" | "site";
+  interface ConfinedCredential {
+    namespaces: string[];
+    token: string | null;
+    user: string;
+  }
   interface ContendedKey {
     key: string;
     namespace: string;
@@ -677,6 +691,7 @@ declare namespace Api {
   }
   interface LegalHold {
     id: number;
+    locked: boolean;
     namespace: string | null;
     pseudonym: string;
     reason: string;
@@ -1080,6 +1095,7 @@ declare namespace Api {
   type Right = "view" | "operate" | "audit" | "admin" | "manage";
   interface Role {
     built_in: boolean;
+    confined_credentials: ConfinedCredential[];
     name: string;
     namespaces: string[];
     rights: Right[];
@@ -1442,6 +1458,7 @@ declare namespace Api {
     user: string;
   }
   interface User {
+    confined_credentials: ConfinedCredential[];
     enabled: boolean;
     home_problem: string | null;
     name: string;

@@ -32,6 +32,23 @@ pub struct UpdateAuditPolicy {
     pub max_bytes: Option<u64>,
 }
 
+/// The oldest records, which retention would remove at once after a change of the policy.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct AuditRemoval {
+    /// The policy after the change.
+    pub policy: AuditPolicy,
+    /// Whether the change lowers a limit.
+    pub shortens: bool,
+    /// The records that the log has.
+    pub records: u64,
+    /// How many of them would be removed. Records that arrive meanwhile push out more.
+    pub removed: u64,
+    /// Whether counting ran out of time, so that `removed` is an estimate.
+    pub is_estimate: bool,
+    /// The time of the newest record that would be removed, in milliseconds since 1970.
+    pub until_ms: Option<u64>,
+}
+
 /// A rule that selects reads or writes to record.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct AuditRule {

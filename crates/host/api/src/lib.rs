@@ -56,7 +56,8 @@ mod user;
 mod user_session;
 
 pub use self::audit::{
-    AUDIT_PAGE_MAX, AuditKey, AuditPage, AuditPolicy, AuditQuery, AuditRule, CreateAuditRule, UpdateAuditPolicy,
+    AUDIT_PAGE_MAX, AuditKey, AuditPage, AuditPolicy, AuditQuery, AuditRemoval, AuditRule, CreateAuditRule,
+    UpdateAuditPolicy,
 };
 pub use self::erasure::{ERASURES_MAX, EraseSubjects, Erasure, ErasureList, ErasureQuery, ErasureStage};
 pub use access::{Access, Right};
@@ -97,7 +98,7 @@ pub use namespace::{
     Survival, UpdateNamespace,
 };
 pub use openapi::openapi;
-pub use operation::{Operation, PREFIX};
+pub use operation::{Destroys, Operation, PREFIX};
 pub use plan::{PastStep, Plan, PlannedStep, Preview, PreviewMove, PreviewNode, RegionRoundTrip, StuckShards};
 pub use privacy::{
     AddLegalHold, AddPrivacyRule, BackupPrivacy, ExportSubject, LegalHold, NamespacePrivacy, PrivacyPolicy,

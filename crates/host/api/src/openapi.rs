@@ -1,7 +1,7 @@
 //! The OpenAPI 3.1 description, generated from the table of operations and the types of their bodies.
 
 use crate::operation::{Body, NAME, PREFIX, Spec, specs};
-use crate::{Access, ErrorBody};
+use crate::{Access, Destroys, ErrorBody};
 use schemars::SchemaGenerator;
 use schemars::generate::SchemaSettings;
 use serde_json::{Value, json};
@@ -52,6 +52,9 @@ fn operation(spec: &Spec, requests: &mut SchemaGenerator, responses: &mut Schema
     }
     if spec.operation.is_for_tenants() {
         described["x-polder-tenants"] = json!(true);
+    }
+    if let Destroys::Data { preview, commands } = spec.destroys {
+        described["x-polder-destroys"] = json!({ "preview": format!("{preview:?}"), "commands": commands });
     }
     if spec.path.ends_with(NAME) {
         let schema = json!({ "type": "string", "minLength": 1 });

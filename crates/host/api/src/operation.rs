@@ -1,7 +1,9 @@
 //! The operations, and routing by their table.
 
+mod destroys;
 mod table;
 
+pub use destroys::Destroys;
 pub(crate) use table::specs;
 
 use crate::{Access, Error, ErrorCode, Right};
@@ -240,6 +242,8 @@ pub enum Operation {
     GetAuditPolicy,
     /// `PATCH /audit`
     UpdateAuditPolicy,
+    /// `POST /audit/preview`
+    PreviewAuditPolicy,
     /// `POST /audit/rules`
     AddAuditRule,
     /// `DELETE /audit/rules/{name}`
@@ -371,6 +375,12 @@ impl Operation {
         self.spec().method == "GET" || self.spec().is_read_only
     }
 
+    /// What it destroys.
+    #[must_use]
+    pub fn destroys(self) -> Destroys {
+        self.spec().destroys
+    }
+
     /// Whether it only continues a restore. The audit log records the beginning and the end of that.
     #[must_use]
     pub fn continues_restore(self) -> bool {
@@ -437,6 +447,7 @@ pub(crate) struct Spec {
     /// Without the prefix.
     pub path: &'static str,
     pub status: u16,
+    pub destroys: Destroys,
     /// Admins only, unless the row says otherwise.
     pub access: Access,
     pub summary: &'static str,
@@ -454,12 +465,19 @@ pub(crate) struct Spec {
 }
 
 impl Spec {
-    const fn new(operation: Operation, method: &'static str, path: &'static str, status: u16) -> Spec {
+    const fn new(
+        operation: Operation,
+        method: &'static str,
+        path: &'static str,
+        status: u16,
+        destroys: Destroys,
+    ) -> Spec {
         Spec {
             operation,
             method,
             path,
             status,
+            destroys,
             access: Access::Guarded(Right::Admin),
             summary: "",
             query: None,

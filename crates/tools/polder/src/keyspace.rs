@@ -4,10 +4,12 @@ use crate::admin::{self, Failure, Output};
 use crate::cli::{GroupArgs, KeyspaceCommand, RetentionArgs};
 use crate::clock::show_millis;
 use crate::cluster::names;
+use crate::confirm::Confirmation;
+use crate::namespace::history;
 use crate::table::{row, table};
 use api::{Client, Command};
 use serde_json::{Value, json};
-use server::ClusterMap;
+use server::{AdminCommand, ClusterMap};
 use std::time::Duration;
 use stdx::Size;
 
@@ -24,14 +26,30 @@ pub fn run(args: GroupArgs<KeyspaceCommand>) -> Result<Output, Failure> {
             Output { text: render(&map), json: to_json(&map) }
         }
         KeyspaceCommand::Create { name, keeps } => Output::done(create(client, &name, &keeps)?),
-        KeyspaceCommand::Limit { name, keeps } => submit(Command::LimitKeyspace {
-            name,
-            quota_bytes: keeps.quota,
-            history_ms: keeps.history.ms(),
-            revisions: keeps.history.revisions,
-        })?,
-        KeyspaceCommand::Delete { name, .. } => submit(Command::DeleteKeyspace { name })?,
+        KeyspaceCommand::Limit { name, keeps, confirm } => {
+            let dry_run =
+                history::confirm(client, &name, keeps.history, Confirmation { args: confirm, as_json: args.json })?;
+            let (quota_bytes, history_ms, revisions) = (keeps.quota, keeps.history.ms(), keeps.history.revisions);
+            dry_run.map_or_else(|| submit(Command::LimitKeyspace { name, quota_bytes, history_ms, revisions }), Ok)?
+        }
+        KeyspaceCommand::Delete { name, accept_data_loss, confirm } => {
+            let confirmation = Confirmation { args: confirm, as_json: args.json }.accepted(accept_data_loss);
+            confirm_deletion(client, &name, confirmation)?
+                .map_or_else(|| submit(Command::DeleteKeyspace { name }), Ok)?
+        }
     })
+}
+
+/// Returns the output of a dry run.
+fn confirm_deletion(client: &Client, name: &str, confirmation: Confirmation) -> Result<Option<Output>, Failure> {
+    confirmation.require_acceptance()?;
+    let count = |client: &Client| {
+        let command = AdminCommand::DeleteKeyspace { name: name.to_owned() };
+        client.map()?.after(&command).map_err(|refusal| api::Error::from(&refusal))?;
+        client.preview_namespace_loss(name)
+    };
+    let question = format!("Delete keyspace {}? Only a backup can bring it back.", stdx::escape(name));
+    confirmation.check(&question, || confirmation.reach(client, "The deletion removes:", count))
 }
 
 /// Returns once every reachable node serves the namespace, because a client may connect to any of them.

@@ -1,5 +1,6 @@
 //! `polder namespace`: the separate data sets of a cluster.
 
+pub mod history;
 mod resize;
 pub mod sites;
 mod survival;
@@ -64,10 +65,17 @@ pub fn run(args: ListingArgs<NamespaceCommand>) -> Result<Output, Failure> {
         NamespaceCommand::Show { name } => describe(call(client, |client| client.namespace(&name))?)?,
         NamespaceCommand::Set { name, resize, settings, anywhere, limits, yes } => {
             let converts = !settings.sites.is_empty();
-            if resize.dry_run && !converts {
-                return preview(client, &name, resize.shards, &settings, anywhere);
-            }
             let confirmation = Confirmation { args: ConfirmArgs { dry_run: resize.dry_run, yes }, as_json: args.json };
+            if resize.dry_run && !converts && (resize.shards.is_some() || settings.survive.is_some()) {
+                let mut output = preview(client, &name, resize.shards, &settings, anywhere)?;
+                if settings.history.is_given() {
+                    output.text += "It leaves out --history and --revisions; preview those on their own.\n";
+                }
+                return Ok(output);
+            }
+            if let Some(dry_run) = confirm_history(client, &name, settings.history, confirmation)? {
+                return Ok(dry_run);
+            }
             if converts && let Some(dry_run) = sites::confirm_conversion(client, &name, &settings, confirmation)? {
                 return Ok(dry_run);
             }
@@ -81,31 +89,26 @@ pub fn run(args: ListingArgs<NamespaceCommand>) -> Result<Output, Failure> {
         NamespaceCommand::Site(command) => sites::run(client, command, args.json)?,
         NamespaceCommand::Delete { name, accept_data_loss, confirm } => {
             let confirmation = Confirmation { args: confirm, as_json: args.json }.accepted(accept_data_loss);
-            if !confirmation.args.yes && !confirm.dry_run && !confirmation.asks() {
-                return Err(Failure::usage(
-                    "confirm the deletion with --accept-data-loss; --dry-run shows what it removes",
-                ));
-            }
-            let preview =
-                || confirmation.reach(client, "The deletion removes:", |client| client.preview_namespace_loss(&name));
-            // A tenant's admin gets the preview, but not the deletion.
-            let is_tenant = || {
-                client
-                    .access()
-                    .whoami()
-                    .is_ok_and(|me| !me.manages.is_empty() && !me.rights.contains(&api::Right::Admin))
-            };
-            if (confirm.dry_run || confirmation.asks()) && is_tenant() {
-                return Err(Failure::failed("deleting a namespace needs the right 'admin'"));
-            }
-            let question = format!("Delete namespace {}? Only a backup can bring it back.", stdx::escape(&name));
-            if let Some(dry_run) = confirmation.check(&question, preview)? {
-                return Ok(dry_run);
-            }
-            call(client, |client| client.delete_namespace(&name))?;
-            Output::done(format!("Namespace {name} is deleted.\n"))
+            delete(client, &name, confirmation)?
         }
     })
+}
+
+fn delete(client: &Client, name: &str, confirmation: Confirmation) -> Result<Output, Failure> {
+    confirmation.require_acceptance()?;
+    let preview = || confirmation.reach(client, "The deletion removes:", |client| client.preview_namespace_loss(name));
+    // A tenant's admin gets the preview, but not the deletion.
+    let is_tenant =
+        || client.access().whoami().is_ok_and(|me| !me.manages.is_empty() && !me.rights.contains(&api::Right::Admin));
+    if (confirmation.args.dry_run || confirmation.asks()) && is_tenant() {
+        return Err(Failure::failed("deleting a namespace needs the right 'admin'"));
+    }
+    let question = format!("Delete namespace {}? Only a backup can bring it back.", stdx::escape(name));
+    if let Some(dry_run) = confirmation.check(&question, preview)? {
+        return Ok(dry_run);
+    }
+    call(client, |client| client.delete_namespace(name))?;
+    Ok(Output::done(format!("Namespace {name} is deleted.\n")))
 }
 
 /// The dry run of `--shards` or `--survive`.
@@ -143,9 +146,7 @@ fn set(
     let sites = Some(sites).filter(|sites| !sites.is_empty());
     let regions = Some(regions).filter(|regions| anywhere || !regions.is_empty()).map(constraint).transpose()?;
     if history.is_given() {
-        let namespace = call(client, |client| client.namespace(name))?;
-        check_history(namespace.layout, history)?;
-        set_history(client, &namespace, history)?;
+        set_history(client, &call(client, |client| client.namespace(name))?, history)?;
     }
     if has_quota {
         call(client, |client| client.update_namespace_quota(name, quota))?;
@@ -183,12 +184,29 @@ fn check_history(layout: Layout, history: HistoryArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The admin command takes the name that etcd clients use, which differs for the built-in namespace.
-fn set_history(client: &Client, namespace: &Namespace, history: HistoryArgs) -> Result<(), Failure> {
+fn confirm_history(
+    client: &Client,
+    name: &str,
+    history: HistoryArgs,
+    confirmation: Confirmation,
+) -> Result<Option<Output>, Failure> {
+    if !history.is_given() {
+        return Ok(None);
+    }
+    let namespace = call(client, |client| client.namespace(name))?;
+    check_history(namespace.layout, history)?;
+    history::confirm(client, &keyspace_name(client, &namespace)?, history, confirmation)
+}
+
+/// The name that etcd clients use, which differs for the built-in namespace.
+fn keyspace_name(client: &Client, namespace: &Namespace) -> Result<String, Failure> {
     let map = admin::map(client)?;
     let keyspace = map.keyspaces().find(|(_, shard, _)| namespace.shards.iter().any(|own| own.id == shard.0));
-    let name = keyspace.map_or(namespace.name.as_str(), |(name, ..)| name).to_owned();
-    let (history_ms, revisions) = (history.ms(), history.revisions);
+    Ok(keyspace.map_or(namespace.name.as_str(), |(name, ..)| name).to_owned())
+}
+
+fn set_history(client: &Client, namespace: &Namespace, history: HistoryArgs) -> Result<(), Failure> {
+    let (name, history_ms, revisions) = (keyspace_name(client, namespace)?, history.ms(), history.revisions);
     admin::submit(client, &Command::LimitKeyspace { name, quota_bytes: None, history_ms, revisions })
 }
 

@@ -1,5 +1,6 @@
 //! `polder backup restore`: runs a restore, shows its progress and its result, and passes Ctrl-C on to it.
 
+mod cancel;
 pub mod drill;
 mod job;
 mod standby;
@@ -37,10 +38,7 @@ pub fn run(args: &RestoreArgs) -> Result<ExitCode, Failure> {
         (Some(url), _) if args.follow => standby::follow(args, url, &client)?,
         (Some(url), _) => confirmed(args, &client, |dry_run| restore(args, url, &client, dry_run))?,
         _ if args.backup.is_some() => confirmed(args, &client, |dry_run| job::restore(args, &client, dry_run))?,
-        (None, Some(id)) => {
-            call(&client, |client| client.cancel_restore(id))?;
-            Output::done(format!("Restore {id} is cancelled.\n"))
-        }
+        (None, Some(id)) => cancel::run(&client, id, Confirmation { args: args.confirm, as_json: args.json })?,
         (None, None) => list(&client)?,
     };
     output.print(args.json);
@@ -66,7 +64,8 @@ fn confirmed(
     client: &Client,
     restore: impl Fn(bool) -> Result<Report, Failure>,
 ) -> Result<Output, Failure> {
-    let confirmation = Confirmation { args: args.confirm, as_json: args.json }.accepted(!args.replace);
+    let confirmation =
+        Confirmation { args: args.confirm, as_json: args.json }.accepted(!args.replace && !args.replace_users);
     let at = args.at.and_then(|at| at.0).map(WallMs);
     let output = |report: &Report| {
         let mut json = json!(report);
@@ -88,7 +87,12 @@ fn confirmed(
         }
         Ok(output)
     };
-    let dry_run = confirmation.check("Restore, and delete what these namespaces hold now?", preview)?;
+    let question = if args.replace {
+        "Restore, and delete what these namespaces hold now?"
+    } else {
+        "Restore, and replace the users?"
+    };
+    let dry_run = confirmation.check(question, preview)?;
     dry_run.map_or_else(|| restore(false).map(|report| output(&report)), Ok)
 }
 

@@ -3,10 +3,11 @@
 use crate::admin::{Failure, Output, call};
 use crate::cli::{NewSessionArgs, SessionArgs, SessionCommand};
 use crate::clock::{now, show_millis};
+use crate::confirm::{Confirmation, Preview};
 use crate::table::{align, counted, row, table};
 use api::{
-    Client, CreateUserSession, InspectUserSession, OnSessionLimit, RevokeAllUserSessions, RevokeUserSession,
-    UserSession, UserSessionPage, UserSessionQuery,
+    Client, ClientError, CreateUserSession, InspectUserSession, OnSessionLimit, RevokeAllUserSessions,
+    RevokeUserSession, UserSession, UserSessionPage, UserSessionQuery,
 };
 use serde_json::json;
 use std::time::Duration;
@@ -14,41 +15,86 @@ use stdx::show_span;
 
 /// The API's largest page.
 const PAGE_MAX: u32 = 1000;
+/// The sessions that a preview prints. `--json` has a page of them.
+const PREVIEWED_MAX: usize = 10;
 
 /// Runs the command.
 pub fn run(args: SessionArgs) -> Result<Output, Failure> {
     let (client, namespace) = (args.connection.client()?, args.namespace);
     Ok(match args.command {
         SessionCommand::List { owner, limit, after } => {
-            list(&client, UserSessionQuery { namespace, user: owner, after, limit: None }, limit)?
+            let query = UserSessionQuery { namespace, user: owner, after, limit: None };
+            let page = call(&client, |client| list(client, query, limit))?;
+            Output { text: render(&page), json: json!(page) }
         }
         SessionCommand::Show { handle } => show(&client, &InspectUserSession { namespace, handle })?,
         SessionCommand::Create(new) => create(&client, namespace, new)?,
-        SessionCommand::Revoke { all: Some(user), except, .. } => {
-            let request = RevokeAllUserSessions { namespace, user, except };
-            let done = call(&client, |client| client.user_sessions().revoke_all(&request))?;
-            Output { text: format!("Revoked {}.\n", counted(done.revoked, "session")), json: json!(done) }
-        }
-        SessionCommand::Revoke { handle, .. } => {
-            let request = RevokeUserSession { namespace, id: None, handle };
-            let done = call(&client, |client| client.user_sessions().revoke(&request))?;
-            if done.revoked == 0 {
-                return Err(Failure::usage("no session has this handle; it may have ended already"));
+        SessionCommand::Revoke { handle, all, except, confirm } => {
+            let confirmation = Confirmation { args: confirm, as_json: args.json };
+            match all {
+                Some(user) => revoke_all(&client, &RevokeAllUserSessions { namespace, user, except }, confirmation)?,
+                None => revoke(&client, namespace, handle.unwrap_or_default(), confirmation)?,
             }
-            Output { text: "Revoked 1 session.\n".to_owned(), json: json!(done) }
         }
     })
 }
 
-fn list(client: &Client, mut query: UserSessionQuery, limit: u32) -> Result<Output, Failure> {
+fn revoke(
+    client: &Client,
+    namespace: Option<String>,
+    handle: String,
+    confirmation: Confirmation,
+) -> Result<Output, Failure> {
+    let request = InspectUserSession { namespace, handle };
+    let preview = |client: &Client| Ok(loss_of(vec![client.user_sessions().inspect(&request)?.session], false));
+    if let Some(dry_run) = confirmation.check_with(client, "Revoke it?", preview)? {
+        return Ok(dry_run);
+    }
+    let request = RevokeUserSession { namespace: request.namespace, id: None, handle: Some(request.handle) };
+    let done = call(client, |client| client.user_sessions().revoke(&request))?;
+    if done.revoked == 0 {
+        return Err(Failure::usage("no session has this handle; it may have ended already"));
+    }
+    Ok(Output { text: "Revoked 1 session.\n".to_owned(), json: json!(done) })
+}
+
+fn revoke_all(client: &Client, request: &RevokeAllUserSessions, confirmation: Confirmation) -> Result<Output, Failure> {
+    let preview = |client: &Client| {
+        let (namespace, user) = (request.namespace.clone(), Some(request.user.clone()));
+        let mut page = list(client, UserSessionQuery { namespace, user, after: None, limit: None }, PAGE_MAX)?;
+        page.sessions.retain(|session| request.except.as_ref() != Some(&session.handle));
+        Ok(loss_of(page.sessions, page.next.is_some()))
+    };
+    if let Some(dry_run) = confirmation.check_with(client, "Revoke them?", preview)? {
+        return Ok(dry_run);
+    }
+    let done = call(client, |client| client.user_sessions().revoke_all(request))?;
+    Ok(Output { text: format!("Revoked {}.\n", counted(done.revoked, "session")), json: json!(done) })
+}
+
+/// `is_partial`: there may be more than these.
+fn loss_of(mut sessions: Vec<UserSession>, is_partial: bool) -> Preview {
+    let (count, json) = (sessions.len(), json!({ "sessions": sessions, "is_partial": is_partial }));
+    let heading = format!("This revokes {}{}", if is_partial { "at least " } else { "" }, counted(count, "session"));
+    sessions.truncate(PREVIEWED_MAX);
+    let samples = render(&UserSessionPage { sessions, next: None });
+    let text = match count {
+        0 => format!("{heading}.\n"),
+        1..=PREVIEWED_MAX => format!("{heading}:\n{samples}"),
+        _ => format!("{heading}, such as:\n{samples}"),
+    };
+    Preview::new(text, json, count > 0)
+}
+
+fn list(client: &Client, mut query: UserSessionQuery, limit: u32) -> Result<UserSessionPage, ClientError> {
     let mut all = UserSessionPage::default();
     loop {
         query.limit = Some(PAGE_MAX.min(limit - all.sessions.len() as u32));
-        let page = call(client, |client| client.user_sessions().list(&query))?;
+        let page = client.user_sessions().list(&query)?;
         all.sessions.extend(page.sessions);
         all.next = page.next;
         if all.next.is_none() || all.sessions.len() >= limit as usize {
-            return Ok(Output { text: render(&all), json: json!(all) });
+            return Ok(all);
         }
         query.after.clone_from(&all.next);
     }

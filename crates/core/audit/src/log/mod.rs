@@ -285,6 +285,14 @@ fn numbered(kind: u8, number: u64) -> [u8; 9] {
     key
 }
 
+impl Block {
+    /// What it adds to the size of the log.
+    #[must_use]
+    pub fn stored_bytes(&self) -> u64 {
+        self.events.len() as u64 + BLOCK_OVERHEAD_BYTES
+    }
+}
+
 impl Head {
     fn load<S: Store>(store: &S) -> Result<Head, S::Error> {
         let Some(value) = store.get(&[HEAD])? else { return Ok(Head::default()) };

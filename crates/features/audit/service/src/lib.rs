@@ -2,6 +2,7 @@
 //!
 //! Not here: the records and their chain (`audit`), and writing them, which is part of every admission (`host`).
 
+mod preview;
 mod routes;
 
 use api::Operation::*;
@@ -15,6 +16,7 @@ pub fn start(node: &Arc<Node>, routes: &mut Routes) {
     let mut add = routes.with(node);
     add.json(GetAuditPolicy, async |node, request| Ok(routes::policy_within(&node, &request.scope())));
     add.json(UpdateAuditPolicy, async |node, request| routes::update(&node, request.parse()?).await);
+    add.json(PreviewAuditPolicy, async |node, request| preview::of_policy(&node, request.parse()?).await);
     add.json(AddAuditRule, async |node, request| routes::add_rule(&node, request.parse()?).await);
     add.empty(RemoveAuditRule, async |node, request| routes::remove_rule(&node, &request.name).await);
     add.json(QueryAudit, async |node, request| routes::query(&node, &request.scope(), &request.parse()?).await);

@@ -74,7 +74,7 @@ async fn signed(node: &Node) -> Result<(Checkpoint, PublicKey), Error> {
     signed.ok_or_else(|| Error::new(ErrorCode::Internal, "the leader sent no checkpoint"))
 }
 
-async fn read(node: &Node, cursor: Option<Cursor>, sign: bool) -> Result<Page, Error> {
+pub async fn read(node: &Node, cursor: Option<Cursor>, sign: bool) -> Result<Page, Error> {
     if !node.shared.table().map.cluster_version.allows(Feature::Audit) {
         return Err((&Refusal::NotYet(Feature::Audit)).into());
     }
@@ -115,13 +115,16 @@ pub async fn query(node: &Node, scope: &Scope, query: &AuditQuery) -> Result<Aud
     Ok(result)
 }
 
+pub fn damaged(error: impl std::fmt::Display) -> Error {
+    Error::new(ErrorCode::Internal, format!("an audit record does not decode: {error}"))
+}
+
 /// Adds the matching records of a page to `result`. Returns whether later pages can hold more.
 fn examine(page: &Page, backwards: bool, filter: &Filter, limit: usize, result: &mut AuditPage) -> Result<bool, Error> {
     for block in &page.blocks {
         if backwards && block.newest < filter.since {
             return Ok(false);
         }
-        let damaged = |error| Error::new(ErrorCode::Internal, format!("an audit record does not decode: {error}"));
         let mut records = block.records().map_err(damaged)?;
         if backwards {
             records.reverse();

@@ -1,7 +1,10 @@
 //! The client's calls about the audit log.
 
 use super::{Client, Result, WRITE_TIMEOUT, decode, encode};
-use crate::{AuditKey, AuditPage, AuditPolicy, AuditQuery, AuditRule, CreateAuditRule, Operation, UpdateAuditPolicy};
+use crate::{
+    AuditKey, AuditPage, AuditPolicy, AuditQuery, AuditRemoval, AuditRule, CreateAuditRule, Operation,
+    UpdateAuditPolicy,
+};
 
 /// The calls about the audit log.
 #[derive(Clone, Copy, Debug)]
@@ -16,6 +19,12 @@ impl AuditClient<'_> {
     /// Turns the audit log on or off, or changes its retention.
     pub fn update_policy(&self, request: &UpdateAuditPolicy) -> Result<AuditPolicy> {
         decode(&self.0.call_namespaces(Operation::UpdateAuditPolicy, "", Some(&encode(request)))?)
+    }
+
+    /// The records that a change of the policy would remove.
+    pub fn preview_policy(&self, request: &UpdateAuditPolicy) -> Result<AuditRemoval> {
+        let patient = self.0.clone().with_read_timeout(WRITE_TIMEOUT);
+        decode(&patient.call_namespaces(Operation::PreviewAuditPolicy, "", Some(&encode(request)))?)
     }
 
     /// Adds an audit rule, and returns when every reachable node applies it.

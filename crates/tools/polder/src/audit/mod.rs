@@ -1,6 +1,7 @@
 //! `polder audit`: the audit log's policy, its records, and their verification.
 
 mod records;
+mod retention;
 mod verify;
 
 pub use verify::public_key;
@@ -8,6 +9,7 @@ pub use verify::public_key;
 use crate::admin::{Failure, Output, call};
 use crate::cli::{AuditArgs, AuditCommand, RecordFormat, RuleCommand, print};
 use crate::clock::{millis, show_millis};
+use crate::confirm::Confirmation;
 use crate::table::{align, row, table, table_or};
 use api::{AuditPolicy, AuditQuery, AuditRule, Client, CreateAuditRule, UpdateAuditPolicy};
 use serde_json::json;
@@ -27,9 +29,10 @@ pub fn run(args: AuditArgs) -> Result<ExitCode, Failure> {
         AuditCommand::Status => status(&client()?)?,
         AuditCommand::Enable => update(UpdateAuditPolicy { enabled: Some(true), ..Default::default() })?,
         AuditCommand::Disable => update(UpdateAuditPolicy { enabled: Some(false), ..Default::default() })?,
-        AuditCommand::Retention { max_age, max_size } => {
-            let max_age_ms = max_age.map(millis);
-            update(UpdateAuditPolicy { enabled: None, max_age_ms, max_bytes: max_size })?
+        AuditCommand::Retention { max_age, max_size, confirm } => {
+            let change = UpdateAuditPolicy { enabled: None, max_age_ms: max_age.map(millis), max_bytes: max_size };
+            let dry_run = retention::confirm(&client()?, &change, Confirmation { args: confirm, as_json: json })?;
+            dry_run.map_or_else(|| update(change), Ok)?
         }
         AuditCommand::Rule(command) => rule(&client()?, command)?,
         AuditCommand::Key => {

@@ -6,11 +6,13 @@ mod inspect;
 mod kit;
 mod pause;
 mod request;
+mod retention;
 mod rewrap;
 
 use crate::admin::{Failure, Output, call, call_all};
 use crate::cli::{BackupCommand, EXIT_FAILED, GroupArgs};
 use crate::clock::show_millis;
+use crate::confirm::Confirmation;
 use crate::progress::Progress;
 use crate::table::{row, table};
 use api::{BackupJob, BackupProof, BackupSchedule, BackupState, Client, StartBackup};
@@ -39,9 +41,14 @@ pub fn run(args: GroupArgs<BackupCommand>) -> Result<ExitCode, Failure> {
             let client = connection.client()?;
             let map = crate::admin::map(&client)?;
             let request = pause::schedule(&map, &args, is_resume)?;
-            let mut output = start(&client, &request, args.job.no_wait)?;
-            output.text.extend(left_behind(&map, &request.destination));
-            (output, true)
+            match retention::confirm(&client, &map, &request, Confirmation { args: args.confirm, as_json: json })? {
+                Some(dry_run) => (dry_run, true),
+                None => {
+                    let mut output = start(&client, &request, args.job.no_wait)?;
+                    output.text.extend(left_behind(&map, &request.destination));
+                    (output, true)
+                }
+            }
         }
         BackupCommand::Restore(args) => return crate::restore::run(&args),
         BackupCommand::Status => {

@@ -84,12 +84,14 @@ pub enum AuditCommand {
     /// Change how much the log keeps
     #[command(group = ArgGroup::new("change").required(true).multiple(true))]
     Retention {
-        /// Remove older records, such as 90d
+        /// Remove older records, such as 90d; m means minutes
         #[arg(long, value_name = "DURATION", value_parser = duration, group = "change")]
         max_age: Option<Duration>,
         /// Remove the oldest records while the log is larger, such as 4GiB
         #[arg(long, value_name = "SIZE", value_parser = byte_count, group = "change")]
         max_size: Option<u64>,
+        #[command(flatten)]
+        confirm: super::ConfirmArgs,
     },
 }
 

@@ -101,6 +101,8 @@ pub struct ScheduleArgs {
     /// Undo an earlier --no-compression
     #[arg(long, conflicts_with = "no_compression")]
     pub compression: bool,
+    #[command(flatten)]
+    pub confirm: super::ConfirmArgs,
 }
 
 #[derive(Args, Debug)]

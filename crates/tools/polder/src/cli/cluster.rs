@@ -171,14 +171,18 @@ pub enum KeyspaceCommand {
         name: String,
         #[command(flatten)]
         keeps: RetentionArgs,
+        #[command(flatten)]
+        confirm: super::ConfirmArgs,
     },
     /// Delete an etcd namespace with all its data
     Delete {
         /// The keyspace
         name: String,
-        /// Confirm that its keys, leases and users are deleted permanently
-        #[arg(long, required = true)]
+        /// Confirm that its keys, leases and users are deleted permanently. Without a terminal, this or --yes is required
+        #[arg(long)]
         accept_data_loss: bool,
+        #[command(flatten)]
+        confirm: super::ConfirmArgs,
     },
 }
 

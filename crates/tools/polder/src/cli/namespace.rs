@@ -37,7 +37,8 @@ pub enum NamespaceCommand {
     },
     /// Change a namespace; omitted options keep their values. `polder quota set` changes its limits
     #[command(group = ArgGroup::new("long_change").args(["shards", "sites"]))]
-    #[command(group = ArgGroup::new("previewed").args(["shards", "sites", "survive"]).multiple(true))]
+    #[command(group = ArgGroup::new("previewed").args(["shards", "sites", "survive", "history", "revisions"]).multiple(true))]
+    #[command(group = ArgGroup::new("confirmed").args(["sites", "history", "revisions"]).multiple(true))]
     Set {
         /// The namespace
         name: String,
@@ -50,8 +51,8 @@ pub enum NamespaceCommand {
         anywhere: bool,
         #[command(flatten)]
         limits: LimitArgs,
-        /// Confirm --site, which cannot be undone. Without a terminal, this is required
-        #[arg(long, short, requires = "sites")]
+        /// Confirm --site or a shorter history, which cannot be undone. Without a terminal, --site requires this
+        #[arg(long, short, requires = "confirmed")]
         yes: bool,
     },
     /// Add or remove a site of an available namespace, while it serves
@@ -103,7 +104,7 @@ pub struct ResizeArgs {
     /// Grow or shrink a Redis namespace to this many shards, while it serves
     #[arg(long, value_name = "N")]
     pub shards: Option<u16>,
-    /// Show what --shards, --site or --survive would do and what it would cost, and change nothing
+    /// Show what --shards, --site, --survive, --history or --revisions would do and what it would cost, and change nothing
     #[arg(long, requires = "previewed")]
     pub dry_run: bool,
     /// Return when the change by --shards or --site has begun; `polder namespace show` follows it

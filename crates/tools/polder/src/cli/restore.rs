@@ -9,7 +9,7 @@ use restore::Selection;
 use std::time::Duration;
 
 /// The flags that only a restore takes, and not `--list` or `--cancel`.
-const RESTORING: [&str; 12] = [
+const RESTORING: [&str; 11] = [
     "at",
     "history",
     "namespace",
@@ -20,7 +20,6 @@ const RESTORING: [&str; 12] = [
     "replace_users",
     "master_keys",
     "subject_keys",
-    "dry_run",
     "timeout",
 ];
 
@@ -92,7 +91,7 @@ pub struct RestoreArgs {
     #[arg(long, group = "action", requires = "promote", conflicts_with_all = NOT_FOR_STANDBY, help_heading = STANDBY)]
     pub without_archive: bool,
     /// List the running restores, and show a standby's lag
-    #[arg(long, group = "action", conflicts_with_all = RESTORING, help_heading = RUNNING)]
+    #[arg(long, group = "action", conflicts_with_all = RESTORING, conflicts_with = "dry_run", help_heading = RUNNING)]
     pub list: bool,
     /// Cancel the restore or standby with this ID from --list, and delete what it has loaded
     #[arg(long, value_name = "ID", group = "action", conflicts_with_all = RESTORING, help_heading = RUNNING)]

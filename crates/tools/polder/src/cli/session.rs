@@ -52,6 +52,8 @@ pub enum SessionCommand {
         /// With --all, keep the session with this handle
         #[arg(long, value_name = "HANDLE", conflicts_with = "handle")]
         except: Option<String>,
+        #[command(flatten)]
+        confirm: super::ConfirmArgs,
     },
 }
 

@@ -79,6 +79,8 @@ pub enum UserCommand {
     Delete {
         /// The user
         name: String,
+        #[command(flatten)]
+        confirm: super::ConfirmArgs,
     },
     /// Create, list and revoke API tokens
     #[command(subcommand)]
@@ -126,6 +128,8 @@ pub enum TokenCommand {
     Revoke {
         /// Its identifier, or the token itself
         id: String,
+        #[command(flatten)]
+        confirm: super::ConfirmArgs,
     },
 }
 
@@ -179,6 +183,8 @@ pub enum RoleCommand {
     Delete {
         /// The role
         name: String,
+        #[command(flatten)]
+        confirm: super::ConfirmArgs,
     },
 }
 

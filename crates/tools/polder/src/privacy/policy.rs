@@ -2,7 +2,7 @@
 
 use crate::admin::{Failure, Output, call};
 use crate::cli::{HoldCommand, PrivacyRuleCommand, RetentionCommand};
-use crate::confirm::{self, Confirmation};
+use crate::confirm::{self, Confirmation, in_words};
 use crate::table::{add_column, row, table_or};
 use api::{AddLegalHold, AddPrivacyRule, Client, PrivacyPolicy, SetRetention};
 use serde_json::json;
@@ -85,21 +85,8 @@ pub fn hold(client: &Client, command: Option<HoldCommand>) -> Result<Output, Fai
             .iter()
             .map(|hold| row([&hold.id, &hold.pseudonym, &hold.namespace.as_deref().unwrap_or("*"), &hold.reason])),
     );
-    if policy.holds.iter().any(|hold| hold.locked) {
-        add_column(
-            &mut rows,
-            "locked",
-            policy.holds.iter().map(|hold| if hold.locked { "yes" } else { "no" }.to_owned()),
-        );
-    }
+    add_column(&mut rows, "locked", policy.holds.iter().map(|hold| if hold.locked { "yes" } else { "" }.to_owned()));
     Ok(Output { text: table_or(&rows, "There are no legal holds."), json: json!({ "holds": policy.holds }) })
-}
-
-/// `6 minutes`, in the largest unit that divides the time, so that nobody takes `6m` for months.
-fn in_words(seconds: u64) -> String {
-    let mut units = [(86_400, "day"), (3_600, "hour"), (60, "minute")].into_iter();
-    let (length, unit) = units.find(|(length, _)| seconds.is_multiple_of(*length)).unwrap_or((1, "second"));
-    crate::table::counted(seconds / length, unit)
 }
 
 /// `30d`, or `1d 12h`.

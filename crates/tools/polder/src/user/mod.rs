@@ -6,10 +6,11 @@ pub mod role;
 use crate::admin::{Failure, Output, call};
 use crate::cli::{ListingArgs, PasswordArgs, TokenCommand, UserCertCommand, UserCommand};
 use crate::clock::millis;
+use crate::confirm::{Confirmation, Preview};
 use crate::table::{row, table};
 use api::{
-    ApiToken, ApiTokenList, ChangePassword, Client, ConfinedCredential, CreateApiToken, CreateUser, EtcdUserList,
-    Right, UpdateUser, User, WhoAmI,
+    ApiToken, ApiTokenList, ChangePassword, Client, ConfinedCredential, CreateApiToken, CreateUser, ErrorCode,
+    EtcdUserList, Right, UpdateUser, User, WhoAmI,
 };
 use serde_json::json;
 use std::path::Path;
@@ -36,14 +37,26 @@ pub fn run(args: ListingArgs<UserCommand>) -> Result<Output, Failure> {
         UserCommand::Password { name, password, add } => set_password(client, name, &password, add)?,
         UserCommand::Disable { name } => update(&name, UpdateUser { enabled: Some(false), ..UpdateUser::default() })?,
         UserCommand::Enable { name } => update(&name, UpdateUser { enabled: Some(true), ..UpdateUser::default() })?,
-        UserCommand::Delete { name } => {
-            call(client, |client| client.access().delete_user(&name))?;
-            Output::done(format!("User {} is deleted.\n", escape(&name)))
+        UserCommand::Delete { name, confirm } => {
+            delete(client, &name, Confirmation { args: confirm, as_json: args.json })?
         }
         UserCommand::Token(command) => token(client, command, args.json)?,
         UserCommand::Cert(command) => certificate(client, command)?,
         UserCommand::Whoami => whoami(&call(client, |client| client.access().whoami())?),
     })
+}
+
+fn delete(client: &Client, name: &str, confirmation: Confirmation) -> Result<Output, Failure> {
+    let preview = |client: &Client| {
+        let user = client.access().user(name)?;
+        let text = format!("This user would be deleted, with its passwords and API tokens:\n{}", render(&user));
+        Ok(Preview::loss(text, json!({ "user": user })))
+    };
+    if let Some(dry_run) = confirmation.check_with(client, "Delete it?", preview)? {
+        return Ok(dry_run);
+    }
+    call(client, |client| client.access().delete_user(name))?;
+    Ok(Output::done(format!("User {} is deleted.\n", escape(name))))
 }
 
 fn list_users(client: &Client) -> Result<Output, Failure> {
@@ -126,13 +139,28 @@ fn token(client: &Client, command: TokenCommand, as_json: bool) -> Result<Output
             };
             Ok(Output { text: render_tokens(&tokens), json: json!(ApiTokenList { tokens }) })
         }
-        TokenCommand::Revoke { id } => {
+        TokenCommand::Revoke { id, confirm } => {
             // Only the identifier of a whole token is sent.
             let id = id.trim().trim_start_matches("polder_api_").split('_').next().unwrap_or_default();
-            call(client, |client| client.access().revoke_api_token(id))?;
-            Ok(Output::done(format!("Token {} is revoked.\n", escape(id))))
+            revoke_token(client, id, Confirmation { args: confirm, as_json })
         }
     }
+}
+
+fn revoke_token(client: &Client, id: &str, confirmation: Confirmation) -> Result<Output, Failure> {
+    let preview = |client: &Client| {
+        let token = client.access().api_tokens()?.tokens.into_iter().find(|token| token.id == id);
+        let unknown =
+            || api::Error::new(ErrorCode::CredentialNotFound, format!("there is no API token '{}'", escape(id)));
+        let token = token.ok_or_else(unknown)?;
+        let text = format!("This token would stop working:\n{}", render_tokens(std::slice::from_ref(&token)));
+        Ok(Preview::loss(text, json!({ "token": token })))
+    };
+    if let Some(dry_run) = confirmation.check_with(client, "Revoke it?", preview)? {
+        return Ok(dry_run);
+    }
+    call(client, |client| client.access().revoke_api_token(id))?;
+    Ok(Output::done(format!("Token {} is revoked.\n", escape(id))))
 }
 
 fn certificate(client: &Client, command: UserCertCommand) -> Result<Output, Failure> {
@@ -201,6 +229,10 @@ fn show(user: &User) -> Output {
     if let Some(problem) = &user.home_problem {
         eprintln!("warning: {}; change or remove the home with `polder user home`", escape(problem));
     }
+    Output { text: render(user), json: json!(user) }
+}
+
+fn render(user: &User) -> String {
     let mut text = table(&[
         row([&"user", &user.name]),
         row([&"state", &state(user)]),
@@ -212,7 +244,7 @@ fn show(user: &User) -> Output {
     if !user.tokens.is_empty() {
         text = text + "\n" + &render_tokens(&user.tokens);
     }
-    Output { text, json: json!(user) }
+    text
 }
 
 fn render_tokens(tokens: &[ApiToken]) -> String {

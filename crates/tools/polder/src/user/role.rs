@@ -3,6 +3,7 @@
 use super::{list, rights};
 use crate::admin::{Failure, Output, call};
 use crate::cli::{DataAccess, GrantArgs, ListingArgs, RoleCommand};
+use crate::confirm::{Confirmation, Preview};
 use crate::table::{row, table};
 use api::{Client, CreateRole, Role, UpdateRole};
 use serde_json::json;
@@ -35,11 +36,27 @@ pub fn run(args: ListingArgs<RoleCommand>) -> Result<Output, Failure> {
             };
             show(&call(client, |client| client.access().update_role(&name, &request))?)
         }
-        RoleCommand::Delete { name } => {
-            call(client, |client| client.access().delete_role(&name))?;
-            Output::done(format!("Role {} is deleted.\n", stdx::escape(&name)))
+        RoleCommand::Delete { name, confirm } => {
+            delete(client, &name, Confirmation { args: confirm, as_json: args.json })?
         }
     })
+}
+
+fn delete(client: &Client, name: &str, confirmation: Confirmation) -> Result<Output, Failure> {
+    let preview = |client: &Client| {
+        let role = client.access().role(name)?;
+        if role.built_in {
+            let why = format!("role '{}' is built in and cannot be changed", role.name);
+            return Err(api::Error::new(api::ErrorCode::Conflict, why).into());
+        }
+        let text = format!("This role would be deleted, and taken from its users:\n{}", render(&role));
+        Ok(Preview::loss(text, json!({ "role": role })))
+    };
+    if let Some(dry_run) = confirmation.check_with(client, "Delete it?", preview)? {
+        return Ok(dry_run);
+    }
+    call(client, |client| client.access().delete_role(name))?;
+    Ok(Output::done(format!("Role {} is deleted.\n", stdx::escape(name))))
 }
 
 /// The rules that `--access`, `--keys` and `--channels` stand for. Omitted flags keep their part of the `current` rules.
@@ -104,15 +121,18 @@ fn render_list(roles: &[Role]) -> String {
 fn show(role: &Role) -> Output {
     super::warn_of_unknown(&role.unknown_namespaces);
     super::warn_of_confined(&role.confined_credentials);
-    let rows = [
+    Output { text: render(role), json: json!(role) }
+}
+
+fn render(role: &Role) -> String {
+    table(&[
         row([&"role", &role.name]),
         row([&"built in", &built_in(role)]),
         row([&"rights", &rights(&role.rights)]),
         row([&"namespaces", &list(&role.namespaces, ",")]),
         row([&"rules", &list(&role.rules, " ")]),
         row([&"users", &list(&role.users, ",")]),
-    ];
-    Output { text: table(&rows), json: json!(role) }
+    ])
 }
 
 fn built_in(role: &Role) -> &'static str {
