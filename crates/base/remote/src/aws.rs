@@ -14,7 +14,7 @@ use bytes::Bytes;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Key, AwsAuthorizer, Checksum};
 use object_store::client::HttpRequestBody;
 use profile::Profile;
-use std::path::PathBuf;
+use std::path::Path;
 use std::time::Duration;
 use ureq::http::{Request, Response};
 
@@ -47,6 +47,12 @@ impl Aws {
         self.query.endpoint.clone().map_or_else(|| self.configured_endpoint(service), |named| Ok(Some(named)))
     }
 
+    /// AWS' own address of `service`.
+    pub fn own_endpoint(&self, service: &str) -> Result<String, String> {
+        let region = self.region()?;
+        Ok(format!("https://{service}.{region}.amazonaws.com{}", if is_in_china(region) { ".cn" } else { "" }))
+    }
+
     fn configured_endpoint(&self, service: &str) -> Result<Option<String>, String> {
         let is_ignored =
             self.setting("ignore_configured_endpoint_urls").is_some_and(|v| v.eq_ignore_ascii_case("true"));
@@ -61,9 +67,10 @@ impl Aws {
         self.environment.get(&format!("AWS_{}", name.to_ascii_uppercase())).or(self.profile.get(name))
     }
 
-    /// A client that trusts the named CAs.
-    pub fn http(&self, timeout: Duration) -> Result<Http, String> {
-        Http::new(self.query.ca.clone().or(self.setting("ca_bundle").map(PathBuf::from)).as_deref(), timeout)
+    /// A client for `service` that trusts the named CAs.
+    pub fn http(&self, service: &str, timeout: Duration) -> Result<Http, String> {
+        let (endpoint, bundle) = (self.endpoint(service)?, self.setting("ca_bundle").map(Path::new));
+        Http::for_service(endpoint.as_deref(), self.query.ca.as_deref(), bundle, timeout)
     }
 
     /// An S3 builder that lacks only the bucket.
@@ -75,7 +82,14 @@ impl Aws {
         if self.query.checksum.unwrap_or(endpoint.is_none() && !is_declined) {
             builder = builder.with_checksum_algorithm(Checksum::SHA256);
         }
-        Ok(endpoint.into_iter().fold(builder, AmazonS3Builder::with_endpoint))
+        Ok(match endpoint {
+            Some(endpoint) => builder.with_endpoint(endpoint),
+            // The library knows only amazonaws.com, and puts the bucket into no other host's name.
+            None if is_in_china(self.region()?) => {
+                builder.with_endpoint(self.own_endpoint("s3")?).with_virtual_hosted_style_request(false)
+            }
+            None => builder,
+        })
     }
 
     /// A builder with one source of credentials, and the library's other variables, such as those of server-side encryption.
@@ -85,11 +99,11 @@ impl Aws {
         let is_passed = |key: &Key| {
             !identity::KEYS.contains(key) && ![Key::Endpoint, Key::S3Endpoint, Key::StsEndpoint].contains(key)
         };
-        let sts = self.configured_endpoint("sts")?;
+        let sts = self.configured_endpoint("sts")?.map_or_else(|| self.own_endpoint("sts"), Ok)?;
         let settings = known
             .filter(|(key, _)| is_passed(key))
             .chain(identity::choose(&self.query, &self.environment, &self.profile)?)
-            .chain(sts.as_deref().map(|url| (Key::StsEndpoint, url)));
+            .chain([(Key::StsEndpoint, sts.as_str())]);
         let builder = settings.fold(AmazonS3Builder::new(), |builder, (key, value)| builder.with_config(key, value));
         Ok(builder.with_region(self.region()?).with_allow_http(true).with_http_connector(http.clone()))
     }
@@ -105,4 +119,8 @@ impl Aws {
         authorizer.try_authorize(&mut request, None).map_err(|error| error.to_string())?;
         http.send(request.map(|_| body)).map_err(|error| error.to_string())
     }
+}
+
+fn is_in_china(region: &str) -> bool {
+    region.starts_with("cn-")
 }

@@ -10,10 +10,10 @@ use object_store::client::{
 };
 use std::future::Future;
 use std::io::{self, ErrorKind};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
-use ureq::http::{Method, Request, Response};
+use ureq::http::{Method, Request, Response, Uri};
 use ureq::{Agent, AsSendBody, Body};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -26,6 +26,16 @@ pub struct Http {
     agent: Agent,
     proxy: Option<Proxy>,
     response_bytes_max: u64,
+    other_hosts: Option<OtherHosts>,
+}
+
+/// What is also trusted for hosts other than a service's own, such as the one that issues its tokens.
+#[derive(Clone, Debug)]
+struct OtherHosts {
+    service: Uri,
+    /// `None` for the system's CAs.
+    ca: Option<PathBuf>,
+    timeout: Duration,
 }
 
 impl Http {
@@ -41,7 +51,34 @@ impl Http {
             Err(error) => return Err(error.to_string()),
         };
         let agent = client::http::agent(config.map(Arc::new), timeout, Some(CONNECT_TIMEOUT));
-        Ok(Http { agent, proxy: proxy::installed()?, response_bytes_max: RESPONSE_BYTES_MAX })
+        Ok(Http { agent, proxy: proxy::installed()?, response_bytes_max: RESPONSE_BYTES_MAX, other_hosts: None })
+    }
+
+    /// A client for the service at `endpoint`, which must have its certificate from `own_ca` if both are given. Its identity
+    /// service may also have one from `usual_ca`, or from the system's CAs.
+    pub(crate) fn for_service(
+        endpoint: Option<&str>,
+        own_ca: Option<&Path>,
+        usual_ca: Option<&Path>,
+        timeout: Duration,
+    ) -> Result<Http, String> {
+        let service = endpoint.filter(|_| own_ca.is_some()).and_then(|endpoint| endpoint.parse().ok());
+        let other_hosts = service.map(|service| OtherHosts { service, ca: usual_ca.map(Path::to_owned), timeout });
+        Ok(Http { other_hosts, ..Http::new(own_ca.or(usual_ca), timeout)? })
+    }
+
+    /// As [`Http::send`], but another host than the service's gets a second handshake, with the usual CAs.
+    fn send_to_any_host(&self, request: Request<Bytes>) -> Result<Response<Bytes>, ureq::Error> {
+        let is_other = |hosts: &&OtherHosts| hosts.service.authority() != request.uri().authority();
+        let Some(OtherHosts { ca, timeout, .. }) = self.other_hosts.as_ref().filter(is_other) else {
+            return self.send(request);
+        };
+        match self.send(request.clone()) {
+            Err(ureq::Error::Io(error)) if TlsError::within(&error).is_some() => {
+                Http::new(ca.as_deref(), *timeout).map_err(io::Error::other)?.send(request)
+            }
+            sent => sent,
+        }
     }
 
     /// Makes [`Http::send`] fail on a larger response.
@@ -115,7 +152,7 @@ impl HttpService for Http {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let (parts, body) = request.into_parts();
         let body = body.collect().await?.to_bytes();
-        let response = self.send(Request::from_parts(parts, body)).map_err(|error| {
+        let response = self.send_to_any_host(Request::from_parts(parts, body)).map_err(|error| {
             let kind = match error {
                 ureq::Error::Timeout(_) => HttpErrorKind::Timeout,
                 ureq::Error::HostNotFound | ureq::Error::ConnectionFailed | ureq::Error::ConnectProxyFailed(_) => {

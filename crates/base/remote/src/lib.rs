@@ -11,4 +11,4 @@ mod query;
 mod store;
 pub mod webhook;
 
-pub use store::{Destination, Provider, Retries, open_archive};
+pub use store::{Destination, Provider, Retention, Retries, open_archive};

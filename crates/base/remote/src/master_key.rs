@@ -44,6 +44,12 @@ pub fn renew_token(url: &str) -> Result<Option<TokenLease>, KeyError> {
     vault::VaultKey::new(address).map_err(KeyError::Unavailable)?.renew_token()
 }
 
+/// Whether `url` names a key in Vault.
+#[must_use]
+pub fn is_in_vault(url: &str) -> bool {
+    matches!(Location::parse(url), Ok(Location::Vault(_)))
+}
+
 /// Checks the form of `url` without reading the key.
 ///
 /// # Errors

@@ -2,9 +2,14 @@
 
 mod azure;
 mod ballots;
+mod errors;
 mod folder;
 mod google;
 mod objects;
+mod reopening;
+mod retention;
+
+pub use retention::Retention;
 
 use crate::aws::Aws;
 use crate::environment::Environment;
@@ -18,6 +23,7 @@ use object_store::path::Path as ObjectPath;
 use object_store::prefix::PrefixStore;
 use object_store::{BackoffConfig, ObjectStore, RetryConfig};
 use objects::Objects;
+use reopening::Reopening;
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
@@ -81,14 +87,11 @@ impl Provider {
     }
 
     fn connect(self, bucket: &str, query: Query, retries: Retries) -> Result<Box<dyn ObjectStore>, String> {
-        let backoff = BackoffConfig { max_backoff: Duration::from_secs(5), ..BackoffConfig::default() };
-        let (max_retries, seconds) = if retries == Retries::Long { (20, 30) } else { (2, 2) };
-        let retry = RetryConfig { backoff, max_retries, retry_timeout: Duration::from_secs(seconds) };
-        let environment = Environment::current();
+        let (retry, environment) = (retries.config(), Environment::current());
         Ok(match self {
             Provider::S3 => {
                 let aws = Aws::new(query, environment)?;
-                let builder = aws.s3(&aws.http(REQUEST_TIMEOUT)?)?.with_bucket_name(bucket).with_retry(retry);
+                let builder = aws.s3(&aws.http("s3", REQUEST_TIMEOUT)?)?.with_bucket_name(bucket).with_retry(retry);
                 Box::new(builder.build().map_err(|error| error.to_string())?)
             }
             Provider::Google => Box::new(google::connect(bucket, &query, &environment, retry)?),
@@ -105,8 +108,16 @@ impl Provider {
 pub enum Retries {
     /// For a moment, because the caller retries.
     Brief,
-    /// For about half a minute.
+    /// For about half a minute. Credentials are read again after a failure.
     Long,
+}
+
+impl Retries {
+    fn config(self) -> RetryConfig {
+        let backoff = BackoffConfig { max_backoff: Duration::from_secs(5), ..BackoffConfig::default() };
+        let (max_retries, seconds) = if self == Retries::Long { (20, 30) } else { (2, 2) };
+        RetryConfig { backoff, max_retries, retry_timeout: Duration::from_secs(seconds) }
+    }
 }
 
 /// Opens a backup for reading, with the master keys at these URLs.
@@ -202,22 +213,40 @@ impl Destination {
     /// # Errors
     /// The folder is missing, or there are no credentials.
     pub fn open(&self, retries: Retries) -> Result<Arc<dyn Store>, StoreError> {
+        if retries == Retries::Long && self.provider().is_some() {
+            let destination = self.clone();
+            return Ok(Arc::new(Reopening::new(move || destination.open_once(retries))?));
+        }
+        self.open_once(retries)
+    }
+
+    fn open_once(&self, retries: Retries) -> Result<Arc<dyn Store>, StoreError> {
+        let needs_ballots = matches!(self, Destination::Bucket { provider, query, .. }
+            if provider.parse_query(query).is_ok_and(|query| query.lacks_conditional_writes));
+        let store = self.objects(retries)?;
+        Ok(if needs_ballots { Arc::new(Ballots(store)) } else { Arc::new(store) })
+    }
+
+    /// `None` for a folder.
+    fn provider(&self) -> Option<Provider> {
+        if let Destination::Bucket { provider, .. } = self { Some(*provider) } else { None }
+    }
+
+    fn objects(&self, retries: Retries) -> Result<Objects, StoreError> {
         let refused = |error: object_store::Error| StoreError::Refused(format!("{self}: {error}"));
         match self {
             Destination::Folder(path) => {
                 let folder = Folder::open(path).map_err(|error| self.io_error(&error))?;
                 let files = LocalFileSystem::new_with_prefix(path).map_err(refused)?;
                 let objects = Box::new(files.with_fsync(true).with_automatic_cleanup(true));
-                Ok(Arc::new(Objects { objects, destination: self.clone(), folder: Some(folder) }))
+                Ok(Objects { objects, destination: self.clone(), folder: Some(folder) })
             }
             Destination::Bucket { provider, bucket, prefix, query } => {
                 let query = provider.parse_query(query).map_err(StoreError::Refused)?;
-                let needs_ballots = query.lacks_conditional_writes;
                 let bucket = provider.connect(bucket, query, retries).map_err(StoreError::Refused)?;
                 let prefix = ObjectPath::parse(prefix).map_err(|error| refused(error.into()))?;
                 let objects = Box::new(PrefixStore::new(bucket, prefix));
-                let store = Objects { objects, destination: self.clone(), folder: None };
-                Ok(if needs_ballots { Arc::new(Ballots(store)) } else { Arc::new(store) })
+                Ok(Objects { objects, destination: self.clone(), folder: None })
             }
         }
     }

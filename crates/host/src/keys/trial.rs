@@ -8,9 +8,6 @@ use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
-/// A token is reported in this last part of its TTL. Vault Agent replaces its tokens before that.
-const EXPIRING_PART: u32 = 10;
-
 /// The result of one trial.
 #[derive(Clone, Debug, Default)]
 pub struct Trial {
@@ -37,7 +34,7 @@ impl NodeKeys {
             trial.token_left = trial.token_left.into_iter().chain(lease.map(|lease| lease.left)).min();
             if in_use.contains(url) {
                 trial.labels.extend(round_trip(url).map_err(|error| problems.push(error.to_string())));
-                problems.extend(lease.and_then(expiry));
+                problems.extend(lease.and_then(TokenLease::expiry_warning));
             }
         }
         trial.problem = problems.into_iter().next().or_else(|| unlock_problem(&ring?, &settings));
@@ -62,12 +59,6 @@ fn round_trip(url: &str) -> Result<String, KeyError> {
         return Err(KeyError::Unavailable(format!("{} does not decrypt what it encrypts", key.name())));
     }
     Ok(encryption::key_label(&key.name(), &wrapped))
-}
-
-fn expiry(TokenLease { left, ttl }: TokenLease) -> Option<String> {
-    let minutes = left.as_secs().div_ceil(60).max(1);
-    (left <= ttl / EXPIRING_PART)
-        .then(|| format!("the Vault token cannot be renewed, and expires within {minutes} min"))
 }
 
 fn unlock_problem(ring: &StoredRing, settings: &EncryptionSettings) -> Option<String> {

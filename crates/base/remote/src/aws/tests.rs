@@ -85,3 +85,14 @@ fn a_half_set_source_is_an_error() {
     assert!(resolve("", &[("AWS_PROFILE", "absent")], []).unwrap_err().contains("under [absent]"));
     assert!(resolve("profile=assumes", &[], []).unwrap_err().contains("role_arn, which is not supported"));
 }
+
+#[test]
+fn regions_in_china_have_hosts_of_their_own() {
+    let hosts = |query| {
+        resolve(query, &[("AWS_IGNORE_CONFIGURED_ENDPOINT_URLS", "true")], ["endpoint", "aws_endpoint_url_sts"])
+    };
+    let china = ["https://s3.cn-north-1.amazonaws.com.cn", "https://sts.cn-north-1.amazonaws.com.cn"];
+    assert_eq!(hosts("region=cn-north-1").unwrap(), china);
+    assert_eq!(hosts("region=eu-west-1").unwrap(), ["", "https://sts.eu-west-1.amazonaws.com"]);
+    assert_eq!(hosts("region=cn-north-1&endpoint=http://127.0.0.1:1").unwrap()[0], "http://127.0.0.1:1");
+}

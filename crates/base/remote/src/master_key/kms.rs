@@ -24,13 +24,11 @@ impl KmsKey {
     pub fn new(id: String, query: Query) -> Result<KmsKey, String> {
         let named = |why| format!("awskms:{id}: {why}");
         let aws = Aws::new(query.clone(), Environment::current()).map_err(named)?;
-        let http = aws.http(REQUEST_TIMEOUT)?;
+        let http = aws.http("kms", REQUEST_TIMEOUT).map_err(named)?;
         // Missing credentials are reported now, and not retried.
         aws.builder(&http).map_err(named)?;
-        let region = aws.region().map_err(named)?;
-        let endpoint = aws.endpoint("kms").map_err(named)?.unwrap_or_else(|| {
-            format!("https://kms.{region}.amazonaws.com{}", if region.starts_with("cn-") { ".cn" } else { "" })
-        });
+        let endpoint =
+            aws.endpoint("kms").and_then(|url| url.map_or_else(|| aws.own_endpoint("kms"), Ok)).map_err(named)?;
         Ok(KmsKey { id, endpoint: format!("{endpoint}/"), query, http })
     }
 

@@ -14,6 +14,8 @@ use stdx::escape;
 use ureq::http::{Method, Request, Response};
 
 const FORM: &str = "write vault:https://HOST:8200/MOUNT/KEY, such as vault:https://vault.example:8200/transit/polder";
+/// A token is reported in this last part of its TTL. Vault Agent replaces its tokens before that.
+const EXPIRING_PART: u32 = 10;
 
 /// Where the key is, and how to log in.
 #[derive(Debug)]
@@ -71,6 +73,16 @@ pub struct TokenLease {
     pub left: Duration,
     /// The TTL that it was created with.
     pub ttl: Duration,
+}
+
+impl TokenLease {
+    /// A warning, if the token is about to expire although it was to be renewed.
+    #[must_use]
+    pub fn expiry_warning(self) -> Option<String> {
+        let minutes = self.left.as_secs().div_ceil(60).max(1);
+        (self.left <= self.ttl / EXPIRING_PART)
+            .then(|| format!("the Vault token cannot be renewed, and expires within {minutes} min"))
+    }
 }
 
 #[derive(Debug)]

@@ -29,12 +29,13 @@ pub(super) fn builder(query: &Query, environment: &Environment) -> Result<Micros
             .ok_or("the connection string has neither AccountKey nor SharedAccessSignature")?,
         None => of_variables(environment, query.instance_role)?,
     };
+    let http = Http::for_service(Some(&endpoint), query.ca.as_deref(), None, REQUEST_TIMEOUT)?;
     let builder = MicrosoftAzureBuilder::new()
         .with_account(account)
         .with_endpoint(endpoint)
         .with_allow_http(true)
         .with_config(Key::CredentialType, kind)
-        .with_http_connector(Http::new(query.ca.as_deref(), REQUEST_TIMEOUT)?);
+        .with_http_connector(http);
     Ok(settings.into_iter().fold(builder, |builder, (key, value)| builder.with_config(key, value)))
 }
 

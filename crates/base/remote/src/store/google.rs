@@ -1,14 +1,18 @@
 //! How Google Cloud Storage is reached.
 
-use super::REQUEST_TIMEOUT;
+use super::{REQUEST_TIMEOUT, Retention, Retries};
 use crate::environment::Environment;
-use crate::http::Http;
+use crate::http::{Http, block_on};
 use crate::query::{Query, read_file};
+use bytes::Bytes;
 use object_store::RetryConfig;
 use object_store::gcp::{GoogleCloudStorage, GoogleCloudStorageBuilder};
 use serde_json::Value;
+use std::time::Duration;
 use stdx::escape;
+use ureq::http::Request;
 
+const ENDPOINT: &str = "https://storage.googleapis.com";
 /// Where `gcloud auth application-default login` leaves its file, within the home folder.
 const GCLOUD_FILE: &str = ".config/gcloud/application_default_credentials.json";
 
@@ -19,7 +23,7 @@ pub(super) fn connect(
     environment: &Environment,
     retry: RetryConfig,
 ) -> Result<GoogleCloudStorage, String> {
-    let http = Http::new(query.ca.as_deref(), REQUEST_TIMEOUT)?;
+    let http = Http::for_service(query.endpoint.as_deref(), query.ca.as_deref(), None, REQUEST_TIMEOUT)?;
     let mut builder =
         GoogleCloudStorageBuilder::new().with_bucket_name(bucket).with_retry(retry).with_http_connector(http);
     if let Some(endpoint) = &query.endpoint {
@@ -42,4 +46,31 @@ pub(super) fn connect(
     };
     // The library's message may quote the file.
     builder.build().map_err(|_| unusable("is incomplete, or its private key is damaged"))
+}
+
+/// Reads the bucket's settings from the JSON API. Every object has a generation, so that tells nothing.
+pub(super) fn retention(bucket: &str, query: &Query, environment: &Environment) -> Result<Retention, String> {
+    let store = connect(bucket, query, environment, Retries::Brief.config())?;
+    let credential = block_on(store.credentials().get_credential()).map_err(|error| error.to_string())?;
+    let endpoint = query.endpoint.as_deref().unwrap_or(ENDPOINT);
+    let request = Request::get(format!("{endpoint}/storage/v1/b/{bucket}?fields=versioning,softDeletePolicy"))
+        .header("authorization", format!("Bearer {}", credential.bearer))
+        .body(Bytes::new())
+        .map_err(|error| error.to_string())?;
+    let response = Http::new(query.ca.as_deref(), REQUEST_TIMEOUT)?.send(request).map_err(|error| error.to_string())?;
+    match response.status().as_u16() {
+        200 => Ok(retention_of(&serde_json::from_slice(response.body()).map_err(|error| error.to_string())?)),
+        403 => Ok(Retention::Hidden),
+        status => Err(format!("the store answered {status}")),
+    }
+}
+
+fn retention_of(bucket: &Value) -> Retention {
+    // The API writes 64-bit numbers as strings.
+    let seconds = bucket["softDeletePolicy"]["retentionDurationSeconds"].as_str().and_then(|text| text.parse().ok());
+    match seconds {
+        _ if bucket["versioning"]["enabled"] == true => Retention::Versions,
+        Some(seconds @ 1..) => Retention::SoftDelete(Duration::from_secs(seconds)),
+        _ => Retention::NoneShown,
+    }
 }

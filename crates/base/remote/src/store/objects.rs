@@ -1,42 +1,22 @@
-//! A [`Store`] on one of `object_store`'s backends, and what their errors mean.
+//! A [`Store`] on one of `object_store`'s backends.
 
+use super::errors::{self, io_cause};
 use super::folder::{Folder, is_unsupported};
-use super::{Destination, ballots};
+use super::{Destination, Provider, ballots};
 use crate::http::block_on;
 use backup::{Store, StoreError};
 use bytes::Bytes;
 use futures_util::StreamExt;
 use object_store::path::Path as ObjectPath;
-use object_store::{ObjectStore, ObjectStoreExt, PutMode};
+use object_store::{ObjectStore, ObjectStoreExt, PutMode, UpdateVersion};
 use std::collections::BTreeSet;
+use std::time::{Duration, UNIX_EPOCH};
 use std::{io, thread};
-use stdx::escape;
 
-/// Threads that fetch objects together.
-const FETCHERS: usize = 8;
-/// The stores' error codes that no retry overcomes, and their remedies.
-const REFUSALS: [(&str, &str); 11] = [
-    ("NoSuchBucket", "the bucket does not exist"),
-    ("InvalidAccessKeyId", "the store does not know the access key"),
-    ("SignatureDoesNotMatch", "the secret key is wrong"),
-    ("AccessDenied", "access is denied; backups need to get, put, list and delete objects"),
-    ("AuthorizationHeaderMalformed", "the bucket is in another region; add region=NAME to the URL"),
-    ("PermanentRedirect", "the bucket is in another region; add region=NAME to the URL"),
-    ("ContainerNotFound", "the container does not exist"),
-    ("AuthenticationFailed", "the store does not accept the account's key or token"),
-    ("AuthorizationPermissionMismatch", "access is denied; backups need to read, write, list and delete blobs"),
-    ("BlobImmutableDueToPolicy", "the container's immutability policy forbids it; use version-level immutability"),
-    ("MissingContentMD5", NEEDS_CHECKSUM),
-];
-const NEEDS_CHECKSUM: &str = "the bucket demands checksums, as Object Lock does; add checksum=true to the URL";
-/// The same for refusals that have no code of their own, by a part of their text.
-const HINTS: [(&str, &str); 2] = [
-    ("with Object Lock parameters", NEEDS_CHECKSUM),
-    (
-        "501 Not Implemented",
-        "the store does not implement this request; if it lacks conditional writes, add conditional_writes=false to the URL",
-    ),
-];
+/// Threads that fetch or delete objects together.
+const THREADS: usize = 8;
+/// An object is written again at this age. Lifecycle rules count in days.
+const REFRESH_AGE: Duration = Duration::from_secs(86_400);
 
 #[derive(Debug)]
 pub(super) struct Objects {
@@ -57,6 +37,7 @@ impl Objects {
         };
         match self.folder.as_ref().filter(|_| mode == PutMode::Create && io_cause(&error).is_some_and(is_unsupported)) {
             Some(folder) => self.create_without_links(folder, name, bytes),
+            None if mode == PutMode::Create => Err(errors::explain_create(&self.destination, name, &error)),
             None => Err(self.explain(name, &error)),
         }
     }
@@ -71,40 +52,27 @@ impl Objects {
     }
 
     fn explain(&self, name: &str, error: &object_store::Error) -> StoreError {
-        use object_store::Error::{
-            AlreadyExists, NotFound, NotImplemented, PermissionDenied, Precondition, Unauthenticated,
-        };
-        let (text, place) = (error.to_string(), &self.destination);
-        let tagged = |tag: &str| Some(text.split_once(&format!("<{tag}>"))?.1.split_once('<')?.0);
-        if let Some((_, why)) = REFUSALS.iter().find(|(code, _)| tagged("Code") == Some(*code)) {
-            return StoreError::Refused(format!("{place}: {why}"));
-        }
-        if let Some((_, why)) = HINTS.iter().find(|(sign, _)| self.folder.is_none() && text.contains(sign)) {
-            return StoreError::Refused(format!("{place}: {why}"));
-        }
-        let cause = match tagged("Code") {
-            Some(code) => format!("{code}: {}", tagged("Message").unwrap_or_default()),
-            None => causes(error).last().map_or_else(String::new, ToString::to_string),
-        };
-        let why = format!("{place}: {}", escape(&cause.trim().chars().take(300).collect::<String>()));
-        match error {
-            NotFound { .. } => StoreError::NotFound(name.to_owned()),
-            AlreadyExists { .. } | Precondition { .. } => StoreError::Exists(name.to_owned()),
-            PermissionDenied { .. } | Unauthenticated { .. } | NotImplemented { .. } => StoreError::Refused(why),
-            _ => match io_cause(error).filter(|_| self.folder.is_some()) {
-                Some(error) => place.io_error(error),
-                None => StoreError::Unavailable(why),
-            },
-        }
+        errors::explain(&self.destination, name, error)
+    }
+
+    fn delete_together(&self, names: &[String]) -> Result<(), StoreError> {
+        let paths: Vec<_> = names.iter().map(|name| Ok(ObjectPath::from(name.as_str()))).collect();
+        let results: Vec<_> = block_on(self.objects.delete_stream(futures_util::stream::iter(paths).boxed()).collect());
+        let mut errors = results.iter().filter_map(|result| Some(self.explain("", result.as_ref().err()?)));
+        errors.find(|error| !matches!(error, StoreError::NotFound(_))).map_or(Ok(()), Err)
     }
 }
 
-fn causes(error: &object_store::Error) -> impl Iterator<Item = &(dyn std::error::Error + 'static)> {
-    std::iter::successors(Some(error as &(dyn std::error::Error + 'static)), |error| error.source())
-}
-
-fn io_cause(error: &object_store::Error) -> Option<&io::Error> {
-    causes(error).find_map(|cause| cause.downcast_ref())
+/// Divides names among threads, because a request blocks its thread. The results keep their order.
+fn in_shares<T: Send>(names: &[String], work: impl Fn(&[String]) -> T + Sync) -> Vec<T> {
+    thread::scope(|scope| {
+        let (shares, work) = (names.chunks(names.len().div_ceil(THREADS).max(1)), &work);
+        let threads: Vec<_> = shares.map(|share| scope.spawn(move || work(share))).collect();
+        threads
+            .into_iter()
+            .map(|thread| thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
+            .collect()
+    })
 }
 
 impl Store for Objects {
@@ -122,15 +90,7 @@ impl Store for Objects {
     }
 
     fn get_all(&self, names: &[String]) -> Vec<Result<Bytes, StoreError>> {
-        thread::scope(|scope| {
-            let shares = names.chunks(names.len().div_ceil(FETCHERS).max(1));
-            let fetch = |share: &[String]| share.iter().map(|name| self.get(name)).collect::<Vec<_>>();
-            let threads: Vec<_> = shares.map(|share| scope.spawn(move || fetch(share))).collect();
-            threads
-                .into_iter()
-                .flat_map(|thread| thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
-                .collect()
-        })
+        in_shares(names, |share| Vec::from_iter(share.iter().map(|name| self.get(name)))).concat()
     }
 
     fn list(&self, folder: &str) -> Result<BTreeSet<String>, StoreError> {
@@ -145,9 +105,38 @@ impl Store for Objects {
     fn delete(&self, names: &[String]) -> Result<(), StoreError> {
         // A folder needs no option for ballots, so it may always have some.
         let left = if self.folder.is_some() { ballots::left_for(self, names)? } else { Vec::new() };
-        let paths: Vec<_> = left.iter().chain(names).map(|name| Ok(ObjectPath::from(name.as_str()))).collect();
-        let results: Vec<_> = block_on(self.objects.delete_stream(futures_util::stream::iter(paths).boxed()).collect());
-        let mut errors = results.iter().filter_map(|result| Some(self.explain("", result.as_ref().err()?)));
-        errors.find(|error| !matches!(error, StoreError::NotFound(_))).map_or(Ok(()), Err)
+        match self.destination.provider() {
+            // Its XML API has no batches.
+            Some(Provider::Google) => in_shares(names, |share| self.delete_together(share)).into_iter().collect(),
+            _ => self.delete_together(&[&left, names].concat()),
+        }
+    }
+
+    fn remove_empty_folder(&self, folder: &str) {
+        // With a hierarchical namespace, Delete Blob removes a directory only if it is empty. Without one, there is no such blob.
+        if self.destination.provider() == Some(Provider::Azure) {
+            let _ = self.delete_together(&[folder.to_owned()]);
+        }
+    }
+
+    fn refresh(&self, name: &str) -> Result<(), StoreError> {
+        use object_store::Error::{NotFound, Precondition};
+        if self.folder.is_some() {
+            return Ok(());
+        }
+        let rewritten = block_on(async {
+            let found = self.objects.get(&name.into()).await?;
+            let written = UNIX_EPOCH + Duration::from_secs(found.meta.last_modified.timestamp().max(0).unsigned_abs());
+            if written.elapsed().unwrap_or_default() < REFRESH_AGE {
+                return Ok(());
+            }
+            let read = UpdateVersion { e_tag: found.meta.e_tag.clone(), version: found.meta.version.clone() };
+            let bytes = found.bytes().await?;
+            self.objects.put_opts(&name.into(), bytes.into(), PutMode::Update(read).into()).await.map(drop)
+        });
+        match rewritten {
+            Ok(()) | Err(NotFound { .. } | Precondition { .. }) => Ok(()),
+            Err(error) => Err(self.explain(name, &error)),
+        }
     }
 }

@@ -5,7 +5,7 @@ use crate::envelope::{FORMAT, Framed, KeyRing, UNSEALED_FORMAT};
 use crate::history::View;
 use crate::layout::TimelineId;
 use crate::packs::Packs;
-use crate::{Error, Store, StoreError, layout};
+use crate::{Error, Store, StoreError, erasures, layout, rewrap};
 use bytes::Bytes;
 use encryption::MasterKey;
 use parking_lot::Mutex;
@@ -23,6 +23,13 @@ struct Marker {
     /// Hexadecimal.
     #[serde(default)]
     cluster: String,
+}
+
+impl Marker {
+    fn encode(source: u64) -> Bytes {
+        let marker = Marker { format: UNSEALED_FORMAT, cluster: format!("{source:016x}") };
+        serde_json::to_vec(&marker).expect("a marker has a JSON form").into()
+    }
 }
 
 /// The backups at one destination.
@@ -62,15 +69,16 @@ impl Archive {
     /// # Errors
     /// It is another cluster's, or the store fails or cannot create objects conditionally.
     pub fn claim(&self, source: u64) -> Result<(), Error> {
-        let marker = serde_json::to_vec(&Marker { format: UNSEALED_FORMAT, cluster: format!("{source:016x}") });
-        let marker = Bytes::from(marker.expect("a marker has a JSON form"));
         match self.check_owner(source) {
-            Err(Error::NoBackup) => self.check_claimable(source)?,
+            Err(Error::NoBackup) if self.newest_writer()?.is_some_and(|writer| writer != source) => {
+                return Err(Error::Foreign);
+            }
+            Err(Error::NoBackup) => {}
             checked => return checked,
         }
         // The second attempt must fail: two leaders are kept apart only by conditional writes.
         for _ in 0..2 {
-            match self.store.create(layout::MARKER, marker.clone()) {
+            match self.store.create(layout::MARKER, Marker::encode(source)) {
                 Err(StoreError::Exists(_)) => return self.check_owner(source),
                 created => created?,
             }
@@ -80,30 +88,69 @@ impl Archive {
         Err(StoreError::Refused(why.into()).into())
     }
 
-    /// Checks that the destination is marked as a cluster's.
+    /// Checks that the destination is a cluster's. While the marker is archived, the newest backup tells, which needs its key.
     ///
     /// # Errors
     /// `NoBackup`, `Foreign`, or those of reading.
     pub fn check_owner(&self, source: u64) -> Result<(), Error> {
+        match self.check_marker(source) {
+            Err(archived) if archived.is_archived() => match self.newest_writer() {
+                Ok(Some(writer)) if writer == source => Ok(()),
+                Ok(Some(_)) => Err(Error::Foreign),
+                Err(error) if error.is_transient() => Err(error),
+                Ok(None) | Err(_) => Err(archived),
+            },
+            checked => checked,
+        }
+    }
+
+    /// As [`Archive::check_owner`], for a destination that the cluster has claimed before. An archived marker passes.
+    ///
+    /// # Errors
+    /// `NoBackup`, `Foreign`, or those of reading.
+    pub fn check_claim(&self, source: u64) -> Result<(), Error> {
+        self.check_marker(source).or_else(|error| if error.is_archived() { Ok(()) } else { Err(error) })
+    }
+
+    fn check_marker(&self, source: u64) -> Result<(), Error> {
         if self.marker()?.cluster == format!("{source:016x}") { Ok(()) } else { Err(Error::Foreign) }
     }
 
-    /// Before a destination without a marker is claimed: refuses if it holds another cluster's backups.
-    fn check_claimable(&self, source: u64) -> Result<(), Error> {
+    /// The cluster that wrote the newest complete backup, if there is one.
+    fn newest_writer(&self) -> Result<Option<u64>, Error> {
         if self.timeline_names()?.is_empty() {
-            return Ok(());
+            return Ok(None);
         }
-        let newest = self.timelines()?.into_iter().flatten().rfind(|timeline| timeline.summary.window().is_some());
-        match newest.map(|timeline| self.plan_end(&timeline)).transpose() {
-            Ok(Some(plan)) if plan.map.backups.source != source => Err(Error::Foreign),
-            read => read.map(drop),
+        let timelines = self.timelines()?;
+        match timelines.iter().flatten().rfind(|timeline| timeline.summary.window().is_some()) {
+            Some(newest) => Ok(Some(self.plan_end(newest)?.map.backups.source)),
+            None => timelines.into_iter().filter_map(Result::err).find(Error::is_archived).map_or(Ok(None), Err),
         }
+    }
+
+    /// Keeps the objects that outlive every backup out of archive tiers, and replaces an archived marker.
+    ///
+    /// # Errors
+    /// The destination is not that cluster's, or the first failure of the store. An archived object does not stop the others.
+    pub fn refresh(&self, source: u64) -> Result<(), Error> {
+        self.check_claim(source)?;
+        let mut results = vec![match self.store.refresh(layout::MARKER) {
+            Err(StoreError::Archived(_)) => {
+                self.check_owner(source).and_then(|()| Ok(self.store.put(layout::MARKER, Marker::encode(source))?))
+            }
+            refreshed => refreshed.map_err(Error::from),
+        }];
+        for folder in [layout::HISTORIES, rewrap::FOLDER, erasures::NOTICES] {
+            let names = self.store.list(folder)?;
+            results.extend(names.iter().map(|name| Ok(self.store.refresh(&format!("{folder}/{name}"))?)));
+        }
+        results.into_iter().collect()
     }
 
     /// Before a round is committed or objects are removed: refuses if the marker has come to name another cluster. Ownership
     /// never passes to another cluster, not even to a promoted standby, but a marker may be deleted or replaced.
     pub(crate) fn check_fence(&self, source: u64) -> Result<(), Error> {
-        match self.check_owner(source) {
+        match self.check_claim(source) {
             Err(Error::NoBackup | Error::Damaged { .. }) => Ok(()),
             checked => checked,
         }
@@ -137,13 +184,14 @@ impl Archive {
     ) -> Result<Vec<Result<Timeline, Error>>, Error> {
         match self.marker() {
             // Reading does not depend on the marker.
-            Err(Error::NoBackup | Error::Damaged { .. }) if !names.is_empty() => {}
+            Err(Error::NoBackup | Error::Damaged { .. } | Error::Store(StoreError::Archived(_)))
+                if !names.is_empty() => {}
             marker => drop(marker?),
         }
         let mut timelines = Vec::new();
         for (name, last) in names {
             match self.timeline_until(name, last) {
-                Err(error @ Error::Store(_)) => return Err(error),
+                Err(error @ Error::Store(_)) if !error.is_archived() => return Err(error),
                 read => timelines.extend(read.transpose()),
             }
         }

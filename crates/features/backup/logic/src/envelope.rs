@@ -7,7 +7,7 @@
 //! ciphertext, so damage is never taken for a wrong key.
 
 use crate::catalog::Summary;
-use crate::{Error, Rewraps, Store};
+use crate::{Error, Rewraps, Store, StoreError};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -237,6 +237,9 @@ impl KeyRing {
                 Err(error) => errors.push(error),
             }
         }
+        if let Some(archived) = rewraps.damage.into_iter().find(Error::is_archived) {
+            return Err(archived);
+        }
         errors.push(original);
         let unavailable = errors.iter().position(|error| matches!(error, KeyError::Unavailable(_)));
         Err(errors.swap_remove(unavailable.unwrap_or(0)).into())
@@ -262,5 +265,13 @@ impl KeyRing {
         };
         let wrong = format!("the backup is encrypted with the master key {}{remedy}", escape(&key.label()));
         Err(unavailable.unwrap_or(KeyError::Wrong(wrong)))
+    }
+}
+
+/// The body of an object that needs no key, or why it is damaged or archived. The outer error is any other failure of the store.
+pub fn read_unencrypted(store: &dyn Store, name: &str) -> Result<Result<Bytes, Error>, StoreError> {
+    match store.get(name) {
+        Err(archived @ StoreError::Archived(_)) => Ok(Err(archived.into())),
+        read => Ok(Framed::check(name, read?).and_then(|framed| framed.open(&KeyRing::default()))),
     }
 }

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use stdx::WallMs;
 
 /// Has an object for each key store, with the time of the latest erasure in decimal milliseconds.
-const NOTICES: &str = "erasures";
+pub(crate) const NOTICES: &str = "erasures";
 /// The name of the notice of erasures without subject keys.
 const WITHOUT_KEYS: &str = "none";
 

@@ -51,6 +51,13 @@ impl Error {
     /// Whether the same call may succeed later without anybody's help.
     #[must_use]
     pub fn is_transient(&self) -> bool {
-        matches!(self, Error::Store(StoreError::Unavailable(_)) | Error::Key(KeyError::Unavailable(_)))
+        use StoreError::{Credentials, Unavailable};
+        matches!(self, Error::Store(Unavailable(_) | Credentials(_)) | Error::Key(KeyError::Unavailable(_)))
+    }
+
+    /// Whether an object is in an archive tier. Like damage, that concerns only what needs this object.
+    #[must_use]
+    pub fn is_archived(&self) -> bool {
+        matches!(self, Error::Store(StoreError::Archived(_)))
     }
 }

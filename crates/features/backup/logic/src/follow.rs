@@ -74,8 +74,16 @@ impl Archive {
     /// # Errors
     /// `NotRestorable` if there is none, and those of reading.
     pub fn newest_schedule(&self) -> Result<Timeline, Error> {
+        let mut archived = None;
         for (name, last) in self.chosen_names()?.into_iter().rev() {
-            let timeline = self.timeline_until(name, last)?;
+            let timeline = match self.timeline_until(name, last) {
+                // A single backup that was taken while the schedule ran comes first here, and ages.
+                Err(error) if error.is_archived() => {
+                    archived.get_or_insert(error);
+                    continue;
+                }
+                read => read?,
+            };
             let Some(found) = timeline.filter(|t| t.summary.scheduled && t.summary.window().is_some()) else {
                 continue;
             };
@@ -85,7 +93,8 @@ impl Archive {
             }
             return Ok(found);
         }
-        Err(Error::NotRestorable("no schedule has completed a backup at this URL; see `polder backup schedule`".into()))
+        let none = "no schedule has completed a backup at this URL; see `polder backup schedule`";
+        Err(archived.unwrap_or_else(|| Error::NotRestorable(none.into())))
     }
 
     /// Checks that a master key opens a timeline's newest round.

@@ -7,7 +7,7 @@
 //!
 //! Invariant: a reader plans only within one history. If there are several, it has chosen one, or it is refused.
 
-use crate::envelope::{self, Framed, KeyRing, UNSEALED_FORMAT};
+use crate::envelope::{self, UNSEALED_FORMAT};
 use crate::layout::{self, TimelineId};
 use crate::{Archive, Error, Summary, Timeline};
 use cluster::{Backups, Histories, HistoryId};
@@ -177,7 +177,7 @@ impl Archive {
     /// `None` if the timeline has no round that can be read.
     pub(crate) fn readable_timeline(&self, id: TimelineId) -> Result<Option<Timeline>, Error> {
         match self.timeline(id.to_string()) {
-            Err(error @ Error::Store(_)) => Err(error),
+            Err(error @ Error::Store(_)) if !error.is_archived() => Err(error),
             read => Ok(read.ok().flatten()),
         }
     }
@@ -187,7 +187,7 @@ impl Archive {
         let mut origins = BTreeMap::new();
         for id in self.store.list(layout::HISTORIES)?.iter().filter_map(|name| name.parse().ok()) {
             let name = origin_name(id);
-            let body = Framed::check(&name, self.store.get(&name)?).and_then(|framed| framed.open(&KeyRing::default()));
+            let body = envelope::read_unencrypted(&*self.store, &name)?;
             let decode = |body: bytes::Bytes| serde_json::from_slice(&body).map_err(|why| Error::damaged(&name, why));
             origins.insert(id, body.and_then(decode));
         }
@@ -217,7 +217,7 @@ impl Archive {
         let cluster = cluster()?;
         let own = match self.check_owner(cluster.backups.source) {
             Ok(()) => Some(own_history(&cluster.backups.histories, &histories)),
-            Err(error @ Error::Store(_)) => return Err(error.into()),
+            Err(error @ Error::Store(_)) if !error.is_archived() => return Err(error.into()),
             Err(_) => None,
         };
         let history = wanted.or(own).or((histories.len() == 1).then_some(oldest.id));

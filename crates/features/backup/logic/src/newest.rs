@@ -23,8 +23,10 @@ impl Archive {
 
     /// At least one plan, newest first.
     fn newest_plans(&self, namespaces: &[String]) -> Result<Vec<Plan>, Error> {
-        // What cannot be read may be the newest.
-        let mut timelines = self.chosen_timelines()?.into_iter().collect::<Result<Vec<_>, _>>()?;
+        // What cannot be read may be the newest, unless it was archived for its age.
+        let (archived, others): (Vec<_>, Vec<_>) =
+            self.chosen_timelines()?.into_iter().partition(|timeline| timeline.as_ref().is_err_and(Error::is_archived));
+        let mut timelines = others.into_iter().collect::<Result<Vec<_>, _>>()?;
         timelines.retain(|timeline| timeline.summary.window().is_some());
         let (mut plans, mut settled) = (Vec::new(), BTreeSet::<String>::new());
         while let Some(timeline) = take_newest(&mut timelines) {
@@ -45,7 +47,12 @@ impl Archive {
             }
             settled.extend(chosen.iter().cloned());
         }
-        if plans.is_empty() || namespaces.iter().any(|name| !settled.contains(name)) {
+        let lacks_some = plans.is_empty() || namespaces.iter().any(|name| !settled.contains(name));
+        // An archived backup may hold the other namespaces.
+        if let Some(Err(error)) = archived.into_iter().next_back().filter(|_| lacks_some || namespaces.is_empty()) {
+            return Err(error);
+        }
+        if lacks_some {
             return Err(Error::NotRestorable("there is no complete backup of these namespaces at this URL".into()));
         }
         Ok(plans)

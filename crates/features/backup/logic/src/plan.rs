@@ -80,9 +80,14 @@ impl Archive {
     /// # Errors
     /// `NotRestorable` if the backup lacks that time or those namespaces, and any error of reading it.
     pub fn plan(&self, at: Option<WallMs>, namespaces: &[String]) -> Result<Plan, Error> {
-        let (mut timelines, mut unreadable) = (Vec::new(), None);
+        let (mut timelines, mut unreadable, mut archived) = (Vec::new(), None, None);
         for timeline in self.chosen_timelines()? {
-            timeline.map_or_else(|error| unreadable = Some(error), |timeline| timelines.push(timeline));
+            match timeline {
+                Ok(timeline) => timelines.push(timeline),
+                // Lifecycle rules go by age, so this one ended before those that can be read.
+                Err(error) if error.is_archived() => archived = Some(error),
+                Err(error) => unreadable = Some(error),
+            }
         }
         // What cannot be read may be the newest.
         if let (None, Some(error)) = (at, &unreadable) {
@@ -106,7 +111,7 @@ impl Archive {
         let schedule = schedules.into_iter().max_by_key(|timeline| (is_whole(timeline), has_cuts(timeline)));
         let candidates = singles.into_iter().chain(schedule);
         let Some(timeline) = candidates.max_by_key(|timeline| (is_whole(timeline), timeline.summary.until_ms)) else {
-            return Err(unreadable.unwrap_or_else(|| outside(&timelines, at)));
+            return Err(unreadable.or(archived).unwrap_or_else(|| outside(&timelines, at)));
         };
         self.plan_from(timeline, at, namespaces)
     }

@@ -63,8 +63,10 @@ impl Archive {
             match read {
                 Err(error @ (Error::Damaged { .. } | Error::Store(StoreError::NotFound(_)))) => {
                     // Every object of an unmounted folder is missing, including the marker. That is an outage, and no loss.
-                    self.store.get(layout::MARKER)?;
-                    Ok(Verdict::Lost(error.to_string()))
+                    match self.store.get(layout::MARKER) {
+                        Ok(_) | Err(StoreError::Archived(_)) => Ok(Verdict::Lost(error.to_string())),
+                        Err(outage) => Err(outage.into()),
+                    }
                 }
                 Err(error @ Error::Key(_)) if !error.is_transient() => Ok(Verdict::Locked(error.to_string())),
                 other => other,

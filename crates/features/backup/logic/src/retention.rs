@@ -58,7 +58,7 @@ impl Archive {
                 Ok(Some(timeline)) => timeline.summary.scheduled && timeline.summary.latest_ms < horizon_ms,
                 // The rest of an interrupted removal: a job writes its first round before any data.
                 Ok(None) => has_data,
-                Err(error @ Error::Store(_)) => return Err(error),
+                Err(error @ Error::Store(_)) if !error.is_archived() => return Err(error),
                 Err(_) => false,
             };
             if has_expired {
@@ -77,6 +77,15 @@ impl Archive {
                 let names = self.store.list(&folder)?.into_iter().rev();
                 let old = names.filter(|name| layout::last_round(name).is_some_and(|round| round < before_round));
                 self.store.delete(&old.map(|name| format!("{folder}/{name}")).collect::<Vec<_>>())?;
+                if group < before_round / layout::GROUP {
+                    self.store.remove_empty_folder(&folder);
+                }
+            }
+        }
+        if before_round == u64::MAX {
+            for folder in [&format!("{timeline}/{}", layout::ROUNDS), &format!("{timeline}/{}", layout::DATA), timeline]
+            {
+                self.store.remove_empty_folder(folder);
             }
         }
         Ok(())

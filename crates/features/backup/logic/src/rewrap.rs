@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-const FOLDER: &str = "rewraps";
+pub(crate) const FOLDER: &str = "rewraps";
 
 /// The stored result of one rewrap.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -53,7 +53,7 @@ impl Rewraps {
     pub(crate) fn read(store: &dyn Store) -> Result<Rewraps, Error> {
         let mut rewraps = Rewraps::default();
         for name in store.list(FOLDER)?.iter().rev().filter_map(|name| name.parse().ok()).map(record_name) {
-            let body = Framed::check(&name, store.get(&name)?).and_then(|framed| framed.open(&KeyRing::default()));
+            let body = envelope::read_unencrypted(store, &name)?;
             match body.and_then(|body| serde_json::from_slice(&body).map_err(|why| Error::damaged(&name, why))) {
                 Ok(record) => rewraps.records.push(record),
                 Err(error) => rewraps.damage.push(error),

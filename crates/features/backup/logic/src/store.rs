@@ -18,6 +18,12 @@ pub enum StoreError {
     /// Trying again will not help: the URL, the credentials or the permissions are wrong.
     #[error("{0}")]
     Refused(String),
+    /// The credentials have expired, or were not accepted for a reason that is not known. New ones may be in place soon.
+    #[error("{0}")]
+    Credentials(String),
+    /// The object exists, but a lifecycle rule has moved it to a tier that cannot be read.
+    #[error("the object {} is in an archive tier; bring it back in the store, and exempt it from the lifecycle rule", escape(.0))]
+    Archived(String),
     /// The store is away, slow or full.
     #[error("{0}")]
     Unavailable(String),
@@ -26,7 +32,7 @@ pub enum StoreError {
 /// Immutable objects under names whose parts are separated by `/`. Calls block, and each has a timeout.
 ///
 /// # Errors
-/// Any call may fail with `Refused` or `Unavailable`. A write that failed may have happened.
+/// Any call may fail with `Refused`, `Credentials` or `Unavailable`. A write that failed may have happened.
 pub trait Store: Debug + Send + Sync {
     /// Writes an object atomically and durably.
     fn put(&self, name: &str, bytes: Bytes) -> Result<(), StoreError>;
@@ -34,7 +40,7 @@ pub trait Store: Debug + Send + Sync {
     /// As `put`, but fails with `Exists` instead of replacing an object.
     fn create(&self, name: &str, bytes: Bytes) -> Result<(), StoreError>;
 
-    /// Reads an object, or fails with `NotFound`.
+    /// Reads an object, or fails with `NotFound` or `Archived`.
     fn get(&self, name: &str) -> Result<Bytes, StoreError>;
 
     /// Reads several objects, concurrently if that is faster.
@@ -47,6 +53,15 @@ pub trait Store: Debug + Send + Sync {
 
     /// Removes objects. Those that do not exist are skipped.
     fn delete(&self, names: &[String]) -> Result<(), StoreError>;
+
+    /// Removes a folder if it is empty, on a store where folders outlive their objects. A failure only leaves the folder.
+    fn remove_empty_folder(&self, _folder: &str) {}
+
+    /// Writes an aged object again as it is, so that a lifecycle rule does not archive it. It never undoes a concurrent write
+    /// or deletion, and skips a missing object. A store without tiers does nothing.
+    fn refresh(&self, _name: &str) -> Result<(), StoreError> {
+        Ok(())
+    }
 }
 
 /// A store in memory, for tests and the simulator.

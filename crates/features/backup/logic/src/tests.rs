@@ -3,6 +3,7 @@
 mod bench;
 mod clock_steps;
 mod schedule;
+mod stores;
 
 use crate::catalog::{Cut, CutShard, Round};
 use crate::task::{Done, Place, Work};

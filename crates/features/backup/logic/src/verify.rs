@@ -22,7 +22,7 @@ pub struct Verified {
     pub records: u64,
     /// Log entries.
     pub entries: u64,
-    /// Missing and damaged objects.
+    /// Missing, damaged and archived objects.
     pub problems: Vec<Error>,
 }
 
@@ -30,7 +30,11 @@ impl Verified {
     /// Keeps an error that is about the backup. Any other one ends the check.
     fn note<T>(&mut self, result: Result<T, Error>) -> Result<Option<T>, Error> {
         match result {
-            Err(error @ (Error::Damaged { .. } | Error::NotRestorable(_) | Error::Store(StoreError::NotFound(_)))) => {
+            Err(
+                error @ (Error::Damaged { .. }
+                | Error::NotRestorable(_)
+                | Error::Store(StoreError::NotFound(_) | StoreError::Archived(_))),
+            ) => {
                 if !self.problems.contains(&error) {
                     self.problems.push(error);
                 }

@@ -39,9 +39,17 @@ impl Writer {
         compress: bool,
         key: Option<(&dyn MasterKey, [u8; SECRET_BYTES])>,
     ) -> Result<Writer, Error> {
-        archive.check_owner(source)?;
+        archive.check_claim(source)?;
         let key = key.map(|(master, secret)| SealingKey::new(master, secret)).transpose()?;
         Ok(Writer { archive, source, job, compress, key })
+    }
+
+    /// See [`Archive::refresh`].
+    ///
+    /// # Errors
+    /// As there.
+    pub fn refresh(&self) -> Result<(), Error> {
+        self.archive.refresh(self.source)
     }
 
     /// Does a task. `salt` must be random.

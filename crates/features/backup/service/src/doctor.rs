@@ -5,7 +5,8 @@ use api::Severity::{Critical, Info, Warning};
 use api::{BackupProof, Finding};
 use cluster::ClusterMap;
 use host::{Node, clock};
-use stdx::show_time_ms;
+use remote::Retention;
+use stdx::{show_span, show_time_ms};
 
 /// A proof may be overdue for so long.
 const OVERDUE_MS: u64 = 3_600_000;
@@ -20,7 +21,24 @@ pub fn findings(backups: &Backups) -> Vec<Finding> {
         let remedy = "run `polder backup pause` on the copy, if there is one, and then `polder backup dismiss-fork`";
         Finding::of_cluster(Critical, "backup-forked", what, remedy)
     });
-    forks.chain(of_schedule(backups)).collect()
+    forks.chain(of_schedule(backups)).chain(retained_keys(backups)).collect()
+}
+
+fn retained_keys(backups: &Backups) -> Option<Finding> {
+    let (url, retention) = backups.key_retention()?;
+    let (severity, how) = match retention {
+        Retention::NoneShown => return None,
+        Retention::Versions => (Warning, "has versioning, so it keeps destroyed subject keys".to_owned()),
+        Retention::SoftDelete(span) => {
+            (Warning, format!("has soft delete, so it keeps destroyed subject keys for {}", show_span(span)))
+        }
+        Retention::Hidden => {
+            (Info, "may keep destroyed subject keys: soft delete is on by default, and reading the setting needs storage.buckets.get".to_owned())
+        }
+    };
+    let remedy =
+        "turn it off for that bucket, or let old objects expire within the time that you promise for an erasure";
+    Some(Finding::of_cluster(severity, "subject-keys-retained", format!("the store at {url} {how}"), remedy))
 }
 
 fn of_schedule(backups: &Backups) -> Vec<Finding> {

@@ -15,6 +15,6 @@ fn open_backups(spec: &BackupSpec, source: u64) -> Result<(), backup::Error> {
         // Opening contacts no service, so a failure is this node's own.
         remote::master_key::open(url).map_err(|error| StoreError::Refused(error.to_string()))?;
     }
-    Archive::new(open_store(&spec.destination)?, Vec::new()).check_owner(source)?;
+    Archive::new(open_store(&spec.destination)?, Vec::new()).check_claim(source)?;
     spec.subject_keys.iter().try_for_each(|url| KeyStore::open(open_store(url)?, source).map(drop))
 }

@@ -1,4 +1,4 @@
-//! The store of subject keys. Only erasures write to it.
+//! The store of subject keys. Only erasures change it.
 //!
 //! ```text
 //!   polder-subject-keys.json     the marker: format, cluster, and the key of subjects' IDs
@@ -22,7 +22,8 @@ use std::sync::Arc;
 use stdx::WallMs;
 
 const FORMAT: u32 = 1;
-const MARKER: &str = "polder-subject-keys.json";
+/// The object that every key store has.
+pub const MARKER: &str = "polder-subject-keys.json";
 const KEYS: &str = "keys";
 const RULES: &str = "rules.json";
 /// An erasure rewrites only its buckets. More of them would make creating a store on S3 slow.
@@ -225,14 +226,39 @@ impl KeyStore {
                 !ids.is_empty()
             });
             if left.is_empty() {
-                let outdated =
-                    self.versions()?.into_iter().filter(|(bucket, version)| *version < keys.buckets[bucket].0);
-                return Ok(self
-                    .store
-                    .delete(&Vec::from_iter(outdated.map(|(bucket, version)| name(bucket, version))))?);
+                return self.delete_versions_before(&keys);
             }
         }
         Err(contended())
+    }
+
+    fn delete_versions_before(&self, keys: &SubjectKeys) -> Result<(), Error> {
+        let outdated = self.versions()?.into_iter().filter(|(bucket, version)| *version < keys.buckets[bucket].0);
+        Ok(self.store.delete(&Vec::from_iter(outdated.map(|(bucket, version)| name(bucket, version))))?)
+    }
+
+    /// Keeps the objects out of archive tiers.
+    ///
+    /// # Errors
+    /// As [`KeyStore::read`].
+    pub fn refresh(&self) -> Result<(), Error> {
+        let before = self.read()?;
+        let buckets = before.buckets.iter().map(|(bucket, (version, _))| name(*bucket, *version));
+        let refreshed = buckets.chain([MARKER, RULES].map(String::from)).try_for_each(|name| self.store.refresh(&name));
+        // A store that ignores the precondition may have got a version back that an erasure has just deleted.
+        let after = self.read()?;
+        if !after.is_same(&before) {
+            self.delete_versions_before(&after)?;
+        }
+        Ok(refreshed?)
+    }
+
+    /// Reads every object that a restore needs.
+    ///
+    /// # Errors
+    /// As [`KeyStore::read`].
+    pub fn check(&self) -> Result<(), Error> {
+        self.read().and_then(|_| self.rules()).map(drop)
     }
 
     pub(crate) fn put_rules(&self, rules: &UsedRules) -> Result<(), Error> {

@@ -27,7 +27,7 @@ mod tree;
 mod unseal;
 
 pub use follow::{IncompleteCollections, LogOpener};
-pub use key_store::{KeyStore, Random, SubjectKeys};
+pub use key_store::{KeyStore, MARKER as KEY_STORE_MARKER, Random, SubjectKeys};
 pub use replay::{Apply, Erasures, FindErased, FindErasedIn, LeftOut, replay};
 pub use seal::SubjectSealer;
 pub use subjects::shred;

@@ -89,6 +89,8 @@ pub struct Job {
     committed_at: Mono,
     /// Nothing is asked of the store before this; the pause doubles with each failure.
     backoff: (Mono, Duration),
+    /// The conflicts since a round was last written.
+    conflicts: u32,
     upkeep: Upkeep,
     ownership: Ownership,
     report_at: Mono,
@@ -116,6 +118,7 @@ impl Job {
             committed: None,
             committed_at: now,
             backoff: (now, Duration::ZERO),
+            conflicts: 0,
             upkeep: Upkeep::default(),
             ownership: Ownership::new(rng.fork()),
             report_at: now,

@@ -11,6 +11,9 @@ use std::time::Duration;
 /// The pause after a failure of the store doubles from the first to the second.
 const BACKOFF_MIN: Duration = Duration::from_millis(250);
 const BACKOFF_MAX: Duration = Duration::from_secs(5);
+/// So many conflicts in a row are an ordinary change of leaders. Further ones count as failures of the store.
+const CONFLICTS_EXPECTED: u32 = 3;
+const CONFLICTS_CAUSE: &str = "the store keeps answering that new objects exist already; look for another writer";
 const TRUNCATION_CAUSES: &str = "disks were full, the log reached its limit, or all replicas moved";
 /// Below `Feature::Lineage`, nothing tells a log that differs from one that was truncated.
 const OR_REVERTED: &str = "; or the cluster was copied or reverted to a snapshot";
@@ -55,7 +58,7 @@ impl Job {
             (Work::Resume, resumed, _) => self.go_on(cx, spec, resumed, out),
             (Work::Commit { place, summary, round }, ..) => {
                 self.note_round(cx, place, summary, &round);
-                self.backoff.1 = Duration::ZERO;
+                (self.backoff.1, self.conflicts) = (Duration::ZERO, 0);
             }
             (
                 Work::Copy { max_bytes, .. },
@@ -151,6 +154,10 @@ impl Job {
         let is_permanent = matches!(failure, Failure::Permanent(_));
         let why = match failure {
             Failure::Conflict => {
+                self.conflicts = self.conflicts.saturating_add(1);
+                if self.conflicts > CONFLICTS_EXPECTED {
+                    self.back_off(cx, format!("node {}: {CONFLICTS_CAUSE}", node.0), out);
+                }
                 return if let Work::Commit { place, .. } = work { self.displace(place) } else { self.forget() };
             }
             Failure::Replica(Lack::Behind | Lack::Gone) => return,
@@ -160,13 +167,18 @@ impl Job {
         if is_permanent && spec.schedule.is_none() {
             (self.end, self.report_at) = (Some(BackupEnd::Failed(why.clone())), cx.now);
         }
+        self.back_off(cx, why, out);
+        if matches!(work, Work::Commit { .. }) {
+            self.unwritten = Some(work);
+        }
+    }
+
+    /// Reports a problem, and leaves the store alone for a while.
+    fn back_off(&mut self, cx: &Surroundings<'_>, why: String, out: &mut Vec<Output>) {
         if self.problem.replace(why.clone()).is_none() {
             out.push(Output::Warn(self.id, why));
         }
         let pause = (self.backoff.1 * 2).clamp(BACKOFF_MIN, BACKOFF_MAX);
         self.backoff = (cx.now + pause, pause);
-        if matches!(work, Work::Commit { .. }) {
-            self.unwritten = Some(work);
-        }
     }
 }

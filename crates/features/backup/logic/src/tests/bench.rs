@@ -22,6 +22,9 @@ enum Event {
 
 pub struct Bench {
     pub store: Arc<MemStore>,
+    /// What the nodes use in place of `store`.
+    pub front: Option<Arc<dyn Store>>,
+    pub warnings: Vec<String>,
     pub map: Arc<ClusterMap>,
     /// The one-way delay between node 1 and the region of nodes 2 and 3.
     pub delay_ms: u64,
@@ -51,6 +54,8 @@ impl Bench {
         map.cluster_version = ClusterVersion::LATEST;
         let bench = Bench {
             store: Arc::default(),
+            front: None,
+            warnings: Vec::new(),
             map: Arc::new(map),
             delay_ms: 0,
             wall_ms: 1 << 40,
@@ -68,7 +73,7 @@ impl Bench {
     }
 
     pub fn archive(&self) -> Archive {
-        Archive::new(self.store.clone(), vec![Arc::new(Master(self.master))])
+        Archive::new(self.front.clone().unwrap_or_else(|| self.store.clone()), vec![Arc::new(Master(self.master))])
     }
 
     pub fn start(&mut self, schedule: Option<BackupSchedule>, namespaces: &[&str]) {
@@ -160,7 +165,8 @@ impl Bench {
                 let result = writer.map_err(Failure::from).and_then(|writer| writer.execute(task, &*self, salt));
                 self.step(node, |agent, cx| agent.finished(cx, ticket, result));
             }
-            Output::Archived(..) | Output::Warn(..) => {}
+            Output::Warn(_, why) => self.warnings.push(why),
+            Output::Archived(..) => {}
         }
     }
 }

@@ -1,5 +1,6 @@
 //! Drives this node's `backup::Agent`, and runs its tasks on threads of their own.
 
+mod lifecycle;
 mod shredder;
 
 pub use shredder::shred_subjects;
@@ -13,7 +14,7 @@ use host::mailbox::Wakes;
 use host::{Node, Notice, clock, first_request, tasks};
 use node::LocalReplicas;
 use parking_lot::Mutex;
-use remote::{Destination, Retries};
+use remote::{Destination, Retention, Retries};
 use shredding::{KeyStore, SubjectSealer};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -32,6 +33,8 @@ pub struct Backups {
     writers: Mutex<BTreeMap<u32, OpenWriter>>,
     /// The key store that was used last, and its URL.
     subject_keys: Mutex<Option<(String, Arc<KeyStore>)>>,
+    /// The URL of the subject keys, and what their store keeps of deleted objects, once that is known.
+    key_retention: Mutex<Option<(String, Retention)>>,
 }
 
 /// A writer, and what it was opened for.
@@ -61,18 +64,31 @@ fn new_agent() -> Agent {
 
 impl Backups {
     pub(super) fn start(node: &Arc<Node>) -> Arc<Backups> {
-        let (writers, subject_keys) = Default::default();
-        let backups = Arc::new(Backups { node: node.clone(), agent: Mutex::new(new_agent()), writers, subject_keys });
+        let (writers, subject_keys, key_retention) = Default::default();
+        let backups = Arc::new(Backups {
+            node: node.clone(),
+            agent: Mutex::new(new_agent()),
+            writers,
+            subject_keys,
+            key_retention,
+        });
         node.calls.serve_notice(&backups, |backups, from, AgentMessage(message)| {
             backups.with_agent(|agent, cx| agent.receive(cx, from, message))
         });
         tasks::spawn_job("backup", &backups, Backups::run);
+        tasks::spawn_job("backup-lifecycle", &backups, lifecycle::watch);
         backups
     }
 
     /// A running job's latest report, and its age.
     pub fn report(&self, job: u32) -> Option<(Progress, Duration)> {
         self.agent.lock().report(job).map(|(progress, at)| (progress.clone(), clock::now().since(*at)))
+    }
+
+    /// The URL of the cluster's subject keys, and what their store keeps of deleted objects.
+    pub(crate) fn key_retention(&self) -> Option<(String, Retention)> {
+        let url = self.node.shared.table().map.backups.subject_keys.clone()?;
+        self.key_retention.lock().clone().filter(|(checked, _)| *checked == url)
     }
 
     /// Ticks the agent while a job runs.

@@ -33,14 +33,14 @@ fn shred(map: &ClusterMap, names: &[String], namespace: Option<&str>) -> Result<
         shredding::shred(&keys, map, (names, namespace), now, &mut random)?;
         fingerprint = Some(keys.fingerprint());
         coverage.not_covered.extend([
-            format!("Copies, snapshots and earlier object versions of the subject keys at {url}."),
+            format!("Copies, snapshots, and earlier or soft-deleted object versions of the subject keys at {url}."),
             "What backups archived of a key after its rule or tag was removed, changed or flushed.".to_owned(),
         ]);
     }
     for url in map.backups.destinations() {
         let inspected = open_store(url).map_err(Error::from).and_then(|store| {
             let archive = Archive::new(store, Vec::new());
-            archive.check_owner(map.backups.source)?;
+            archive.check_claim(map.backups.source)?;
             archive.note_erasure(fingerprint.as_deref(), now)?;
             describe(map, (url, &archive), namespace, &mut coverage)
         });

@@ -74,7 +74,8 @@ impl<'a> Source<'a> {
                 Ok(Followed::AtEnd) => return Ok(true),
                 Ok(Followed::Broken(why)) => why,
                 Err(Error::Backup(
-                    error @ (backup::Error::Damaged { .. } | backup::Error::Store(StoreError::NotFound(_))),
+                    error @ (backup::Error::Damaged { .. }
+                    | backup::Error::Store(StoreError::NotFound(_) | StoreError::Archived(_))),
                 )) => error.to_string(),
                 Err(error) => return Err(error),
             };
