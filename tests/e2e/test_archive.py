@@ -152,3 +152,25 @@ def test_a_proof_opens_the_master_key_anew(system, tmp_path):
     away.rename(key)
     wait("the end of the alert", lambda: "backup-unproven" not in firing(system, 0))
     assert job(system)["proof"]["damage"] == []
+
+
+def test_verify_checks_the_subject_keys_or_says_that_it_did_not(system, tmp_path):
+    backups, keys = tmp_path / "backups", tmp_path / "keys"
+    run(system, "backup", "create", "--to", tmp_path / "plain")
+    assert run(system, "backup", "verify")["subject_keys"] == "not-needed"
+    run(system, "backup", "create", "--to", backups, "--subject-keys", keys)
+    checking = [(), ("--from", backups, "--subject-keys", keys)]
+    assert [run(system, "backup", "verify", *words)["subject_keys"] for words in checking] == ["intact"] * 2
+
+    min((keys / "keys").iterdir()).unlink()
+    for words in checking:
+        code, report = polder(system.nodes[0], "backup", "verify", *words)
+        assert (code, report["ok"], report["subject_keys"]) == (1, False, "unusable")
+        assert "are missing" in report["problems"][0]
+    assert run(system, "backup", "verify", "--from", backups)["subject_keys"] == "not-checked"
+    text = system.admin(0, "backup", "verify", "--from", str(backups))[1]
+    assert ("were not checked" in text, ": restores" in text) == (True, False)
+
+    shutil.rmtree(keys)
+    assert run(system, "backup", "verify")["subject_keys"] == "not-checked", "only the nodes may have that folder"
+    assert polder(system.nodes[0], "backup", "verify", "--subject-keys", keys)[0] == 1

@@ -5,12 +5,16 @@ import time
 from collections.abc import Iterator
 from contextlib import ExitStack
 from datetime import datetime
+from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
 
 from .harness import conda, proc, upkeep
+from .harness.nodes import Nodes
 from .harness.production import Operator, Production, commands
+from .harness.restores import polder, succeeds
+from .harness.standby import Follower
 from .harness.vault import VAULT_TOKEN, Vault
 
 RULE = "master-key-failing"
@@ -96,6 +100,27 @@ def test_a_token_is_renewed_and_its_end_is_announced(operator: Operator, vault_k
     upkeep.wait_alert(cluster, RULE, "Vault answered 403")
     new_token(operator, "-period=72h")
     upkeep.wait_resolved(cluster, RULE)
+
+
+def test_a_follower_renews_its_token(tmp_path: Path) -> None:
+    with Nodes({}, nodes=1).start() as source, Nodes({}, nodes=1).start() as standby, ExitStack() as stack:
+        vault = Vault(stack, source)
+        key, _ = vault.new_key("polder")
+        vault.call("sys/policies/acl/polder", {"policy": POLICY})
+        succeeds(source.nodes[0], "backup", "schedule", "--to", tmp_path / "a", "--master-key", key)
+
+        def archive_with(token: str) -> tuple:
+            vault.call("auth/token/create-orphan", {"id": token, "policies": ["polder"], "period": f"{TOKEN_SECONDS}s"})
+            (tmp_path / token).write_text(token)
+            return "--from", tmp_path / "a", "--master-key", key.replace(str(vault.token), str(tmp_path / token))
+
+        renewed, unused = archive_with("renewed"), archive_with("unused")
+        with Follower(standby, *renewed) as follower:
+            follower.catch_up()
+            time.sleep(1.5 * TOKEN_SECONDS)
+            message = polder(standby.nodes[0], "restore", "--promote", *unused)[1]["error"]["message"]
+            assert ("Vault answered 403" in message, "--without-archive" in message) == (True, False)
+            succeeds(standby.nodes[0], "restore", "--promote", *renewed)
 
 
 def test_a_key_that_only_the_schedule_uses_is_tried(operator: Operator, vault_key: str) -> None:

@@ -66,6 +66,7 @@ mod table;
 mod top;
 mod upgrade;
 mod user;
+mod vault_tokens;
 mod version;
 mod what_if;
 mod written;

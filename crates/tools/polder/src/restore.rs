@@ -11,6 +11,7 @@ use crate::confirm::{Confirmation, reach_of_namespaces};
 use crate::namespace::layout_name;
 use crate::progress::{DRAW_INTERVAL, LINE_INTERVAL};
 use crate::table::{align, row};
+use crate::vault_tokens;
 use ::restore::{Control, Error, Options, Report, UserMode};
 use api::{AccessChanges, Client, NameChanges};
 use backup::Archive;
@@ -107,6 +108,7 @@ fn restore(args: &RestoreArgs, url: &str, client: &Client, dry_run: bool) -> Res
 }
 
 fn open(url: &str, keys: &BackupKeyArgs) -> Result<Archive, Failure> {
+    vault_tokens::keep_renewed(keys.master_keys.iter().map(String::as_str));
     remote::open_archive(url, &keys.master_keys).map_err(|error| Failure::usage(error.to_string()))
 }
 

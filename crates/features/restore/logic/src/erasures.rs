@@ -28,8 +28,11 @@ pub struct SourceErasures {
 impl SourceErasures {
     pub fn open(archive: &Archive, plan: &Plan, options: &Options) -> Result<SourceErasures, Error> {
         // A notice is written after the keys have changed, so it is read before them.
-        let mut notices = archive.erasures()?;
-        let keys = open_keys(archive, plan, options)?;
+        let notices = archive.erasures()?;
+        SourceErasures::of(notices, open_keys(archive, plan, options)?)
+    }
+
+    fn of(mut notices: BTreeMap<String, WallMs>, keys: Option<KeyStore>) -> Result<SourceErasures, Error> {
         if let Some(keys) = &keys {
             let (fingerprint, last_shredded) = (keys.fingerprint(), keys.read()?.last_shredded());
             if let Some(noted) = notices.remove(&fingerprint).filter(|noted| Some(*noted) > last_shredded) {
@@ -116,6 +119,16 @@ impl SourceErasures {
         left_out.erased |= shredded.max(latest_ms.map(WallMs)) >= Some(plan.time);
         Ok(left_out)
     }
+}
+
+/// Checks that a restore of `plan` would accept the subject keys in `store`, and reads them all.
+///
+/// # Errors
+/// They are incomplete, damaged, outdated or another cluster's, or a store fails.
+pub fn check_subject_keys(archive: &Archive, plan: &Plan, store: Arc<dyn backup::Store>) -> Result<(), Error> {
+    let (notices, keys) = (archive.erasures()?, KeyStore::open(store, plan.map.backups.source)?);
+    keys.check()?;
+    SourceErasures::of(notices, Some(keys)).map(drop)
 }
 
 /// Once any backup at a destination is sealed, all need the subject keys, or an older one would bring erased subjects back.

@@ -25,6 +25,7 @@ mod users;
 pub use api::RestoredNamespace;
 pub use control::{Control, Progress};
 pub use drill::{Comparison, DrillReport, drill};
+pub use erasures::check_subject_keys;
 pub use standby::{FollowEnd, follow, promote};
 pub use target::Target;
 

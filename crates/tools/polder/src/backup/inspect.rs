@@ -3,6 +3,7 @@
 use super::forks::Listing;
 use super::gaps::{Gap, gaps};
 use super::show_window;
+use super::subject_keys::{self, SubjectKeys, Verdict};
 use crate::admin::{Failure, Output};
 use crate::progress::Progress;
 use crate::table::{row, table_or};
@@ -78,9 +79,12 @@ fn timeline_json((timeline, keys): (&Timeline, &Vec<String>)) -> Value {
 }
 
 /// Checks every timeline. It passes if nothing is wrong and something is restorable.
-pub fn verify(url: &str, keys: &[String]) -> Result<(Output, bool), Failure> {
+pub fn verify(url: &str, keys: &[String], subject_keys: Option<&SubjectKeys>) -> Result<(Output, bool), Failure> {
+    crate::vault_tokens::keep_renewed(keys.iter().map(String::as_str));
     let archive = remote::open_archive(url, keys).map_err(failed)?;
     let timelines = archive.timelines().map_err(failed)?;
+    let of_keys = subject_keys::check(&archive, &Vec::from_iter(timelines.iter().flatten()), subject_keys)?;
+    let verb = if matches!(of_keys, Verdict::NotNeeded | Verdict::Intact) { "restores" } else { "holds" };
     let total: u64 = timelines.iter().flatten().map(|timeline| timeline.summary.stored_bytes()).sum();
     let (mut progress, mut done) = (Progress::new("verifying"), 0);
     let (mut text, mut results, mut problems) = (String::new(), Vec::new(), Vec::new());
@@ -96,7 +100,7 @@ pub fn verify(url: &str, keys: &[String]) -> Result<(Output, bool), Failure> {
         let window = timeline.summary.window().map(show_window);
         let encryption = if timeline.summary.keys().is_empty() { "not encrypted" } else { "encrypted" };
         let verdict = if found.is_empty() {
-            window.map_or("intact, but incomplete".into(), |w| format!("restores {w}, {encryption}"))
+            window.map_or("intact, but incomplete".into(), |w| format!("{verb} {w}, {encryption}"))
         } else {
             "DAMAGED".into()
         };
@@ -116,11 +120,16 @@ pub fn verify(url: &str, keys: &[String]) -> Result<(Output, bool), Failure> {
     if problems.is_empty() && timelines.iter().flatten().all(|timeline| timeline.summary.window().is_none()) {
         problems.push("there is no complete backup".to_owned());
     }
+    match &of_keys {
+        Verdict::NotNeeded => {}
+        Verdict::Intact => text += "The subject keys are intact.\n",
+        Verdict::Unchecked(line) => text += &format!("{line}\n"),
+        Verdict::Unusable(why) => problems.push(why.clone()),
+    }
     let forks = Listing::of(&archive.histories().map_err(failed)?);
     text += &forks.text;
     problems.extend(forks.problem);
     text.extend(problems.iter().map(|problem| format!("PROBLEM: {problem}\n")));
-    let json =
-        json!({ "ok": problems.is_empty(), "timelines": results, "histories": forks.json, "problems": problems });
+    let json = json!({ "ok": problems.is_empty(), "timelines": results, "subject_keys": of_keys.name(), "histories": forks.json, "problems": problems });
     Ok((Output { text, json }, problems.is_empty()))
 }

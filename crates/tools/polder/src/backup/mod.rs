@@ -8,6 +8,7 @@ mod pause;
 mod request;
 mod retention;
 mod rewrap;
+mod subject_keys;
 
 use crate::admin::{Failure, Output, call, call_all};
 use crate::cli::{BackupCommand, EXIT_FAILED, GroupArgs};
@@ -21,6 +22,7 @@ use server::ClusterMap;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 use stdx::{Size, escape, show_time_ms};
+use subject_keys::SubjectKeys;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a job is watched while no node answers.
@@ -65,18 +67,29 @@ pub fn run(args: GroupArgs<BackupCommand>) -> Result<ExitCode, Failure> {
         BackupCommand::Rewrap { from, master_key, previous_keys } => {
             rewrap::run(&source(from)?, &master_key, &previous_keys)?
         }
-        BackupCommand::Verify { from, master_keys } => inspect::verify(&source(from)?, &master_keys)?,
+        BackupCommand::Verify { from, master_keys, subject_keys } => {
+            let (url, own_keys) = match from {
+                Some(url) => (url, None),
+                None => latest_job(&connection.client()?).map(|job| (job.destination, job.subject_keys))?,
+            };
+            let subject_keys = subject_keys.map(SubjectKeys::Named).or(own_keys.map(SubjectKeys::OfCluster));
+            inspect::verify(&url, &master_keys, subject_keys.as_ref())?
+        }
     };
     output.print(json);
     Ok(if is_well { ExitCode::SUCCESS } else { EXIT_FAILED.into() })
 }
 
-/// That of the running schedule, or else of the newest job.
 fn latest_destination(client: &Client) -> Result<String, Failure> {
+    latest_job(client).map(|job| job.destination)
+}
+
+/// The running schedule, or else the newest job.
+fn latest_job(client: &Client) -> Result<BackupJob, Failure> {
     let jobs = call(client, Client::backups)?.jobs.into_iter();
     let latest = jobs.max_by_key(|job| (job.schedule.is_some() && job.state == BackupState::Running, job.id));
     let none = || Failure::usage("the cluster has no backup job; name the destination with --from");
-    latest.map(|job| job.destination).ok_or_else(none)
+    latest.ok_or_else(none)
 }
 
 fn start(client: &Client, request: &StartBackup, no_wait: bool) -> Result<Output, Failure> {

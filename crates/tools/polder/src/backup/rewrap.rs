@@ -17,6 +17,7 @@ pub fn run(url: &str, master_key: &str, previous_keys: &[String]) -> Result<(Out
     let failed = |error: Error| Failure::failed(error.to_string());
     let open = |url: &str| remote::master_key::open(url).map_err(|error| Failure::usage(error.to_string()));
     let (new, old) = (open(master_key)?, previous_keys.iter().map(|url| open(url)).collect::<Result<Vec<_>, _>>()?);
+    crate::vault_tokens::keep_renewed(previous_keys.iter().map(String::as_str).chain([master_key]));
     let archive = remote::open_archive(url, &[]).map_err(failed)?;
     let timelines: Vec<Timeline> = archive.timelines().map_err(failed)?.into_iter().flatten().collect();
     let running = wait_for_uploads(&archive, &timelines).map_err(failed)?;

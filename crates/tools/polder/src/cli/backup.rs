@@ -64,6 +64,9 @@ pub enum BackupCommand {
         /// A master key of an encrypted backup: a file, awskms:ID or vault:URL (may be repeated)
         #[arg(long = "master-key", value_name = "URL")]
         master_keys: Vec<String>,
+        /// Also check the subject keys at this URL [default: the cluster's, unless --from is given]
+        #[arg(long, value_name = "URL")]
+        subject_keys: Option<String>,
     },
 }
 

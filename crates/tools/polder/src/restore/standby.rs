@@ -31,12 +31,7 @@ pub fn promote(args: &RestoreArgs, client: &Client) -> Result<Output, Failure> {
         ::restore::promote(archive.as_ref(), client, &options, control)
     })?;
     let report = promoted.map_err(|error| {
-        // A forgotten key is no reason to give up the rest of the archive.
-        let is_archive = match &error {
-            Error::Backup(cause @ (backup::Error::Key(_) | backup::Error::SubjectKeys(_))) => cause.is_transient(),
-            Error::Backup(backup::Error::Forked(_)) => false,
-            other => matches!(other, Error::Backup(_)),
-        };
+        let is_archive = matches!(&error, Error::Backup(cause) if may_be_lost(cause));
         let mut failure = failure(client, error, "the standby keeps its data, and the promotion can be repeated");
         if is_archive {
             failure.message += "\n    if the archive is lost, promote with --without-archive in place of --from";
@@ -48,6 +43,13 @@ pub fn promote(args: &RestoreArgs, client: &Client) -> Result<Output, Failure> {
     let (time, age) = (show_time_ms(report.time_ms), age(report.time_ms));
     let text = format!("Promoted. The cluster has the source's data up to {time}, {age} ago.\n");
     Ok(Output { text: text + &render_details(&report), json })
+}
+
+/// Whether the archive may be gone for good. Keys and credentials can be replaced, so they are no reason to give up its rest.
+fn may_be_lost(error: &backup::Error) -> bool {
+    use backup::Error::{Damaged, NoBackup, NotRestorable, Store};
+    use backup::StoreError::{NotFound, Unavailable};
+    matches!(error, Damaged { .. } | NoBackup | NotRestorable(_) | Store(NotFound(_) | Unavailable(_)))
 }
 
 /// How long ago a time was, by this machine's clock.
