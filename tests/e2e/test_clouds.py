@@ -3,6 +3,7 @@
 import os
 import subprocess
 from contextlib import contextmanager, nullcontext
+from email.utils import formatdate
 
 import pytest
 
@@ -68,6 +69,23 @@ def test_backup_and_restore(scheme, store, is_proxied, tmp_path):
             wrong = os.environ | {"POLDER_OUTBOUND_PROXY": proxy.url.replace("ops:", "nobody:")}
             with cluster({"outbound.proxy": wrong["POLDER_OUTBOUND_PROXY"]}) as system:
                 assert "407" in polder(system.nodes[0], "backup", "create", "--to", url)[1]["error"]["message"]
+
+
+@pytest.mark.parametrize(("scheme", "store"), [("az", azurite), ("s3", minio)])
+def test_an_aged_marker_is_rewritten_conditionally(scheme, store, tmp_path):
+    rewrites = []
+
+    def age(request):
+        status, headers, body = send(port, request.method, request.path, request.body, dict(request.headers))
+        if request.headers["If-Match"]:
+            rewrites.append((request.path.rpartition("/")[2], status // 100))
+        return status, headers | {"Last-Modified": formatdate(0, usegmt=True)}, body
+
+    with store(tmp_path) as (port, options), scripted(age) as front, cluster() as system:
+        url = f"{scheme}://{BUCKET}/a?{options}".replace(f":{port}", f":{front.port}")
+        succeeds(system.nodes[0], "backup", "schedule", "--to", url)
+        assert proc.wait_for("the rewrite", lambda: rewrites)[0] == ("polder-backup.json", 2)
+        assert succeeds(system.nodes[0], "backup", "verify")["ok"]
 
 
 def test_azure_names_a_wrong_key_and_a_missing_container(tmp_path):

@@ -233,6 +233,32 @@ def test_a_stores_certificate(credentials, tmp_path):
                 assert hint in refusal(system, f"s3://b?endpoint={store.url}&credentials={credentials}&ca={trusted[0]}")
 
 
+def test_the_ca_of_a_store_does_not_hide_that_of_sts(monkeypatch, tmp_path):
+    own, public = (self_signed_for(tmp_path, name, "127.0.0.1") for name in ("own", "public"))
+    fields = {
+        "AccessKeyId": "ASSUMED",
+        "SecretAccessKey": "s",
+        "SessionToken": "t",
+        "Expiration": "2999-01-01T00:00:00Z",
+    }
+    answer = "".join(f"<{name}>{value}</{name}>" for name, value in fields.items())
+    for tag in ("Credentials", "AssumeRoleWithWebIdentityResult", "AssumeRoleWithWebIdentityResponse"):
+        answer = f"<{tag}>{answer}</{tag}>"
+    (tmp_path / "token").write_text("dummy")
+    monkeypatch.setenv("AWS_WEB_IDENTITY_TOKEN_FILE", str(tmp_path / "token"))
+    monkeypatch.setenv("AWS_ROLE_ARN", "arn:aws:iam::1:role/dummy")
+    monkeypatch.setenv("AWS_CA_BUNDLE", str(public[0]))
+    for of_sts in (public, own):
+        with (
+            scripted(lambda _: (200, {}, answer.encode()), server_context(of_sts)) as sts,
+            scripted(lambda _: DENIED, server_context(own)) as store,
+        ):
+            monkeypatch.setenv("AWS_ENDPOINT_URL_STS", sts.url)
+            command = [BINARY, "backup", "list", "--from", f"s3://b?endpoint={store.url}&ca={own[0]}"]
+            assert "access is denied" in subprocess.run(command, capture_output=True, text=True, check=False).stderr
+            assert "Credential=ASSUMED/" in store.seen[0].headers["Authorization"]
+
+
 def version_1(folder, signer):
     """Current OpenSSL writes only version 3, so the version field is cut out. That is noticed before the signature."""
     cert, key = issue(folder, "old", "store", signer, "subjectAltName=IP:127.0.0.1")

@@ -61,6 +61,8 @@ class _XmlApi:
         if not request.headers.get("Authorization", "").startswith("Bearer eyJ"):
             return 401, {}, b""
         url = urlsplit(request.path)
+        if url.path.startswith("/storage/v1/"):
+            return send(self.port, "GET", url.path)
         bucket, _, name = unquote(url.path).lstrip("/").partition("/")
         objects = f"/storage/v1/b/{bucket}/o"
         described, raw = f"{objects}/{quote(name, safe='')}", f"/{bucket}/{quote(name)}"
@@ -90,14 +92,19 @@ class _XmlApi:
         return 200, {}, f"<ListBucketResult>{''.join(entries)}</ListBucketResult>".encode()
 
 
-@contextmanager
-def google(folder):
-    """Yields its port, and the options of a URL. A service account signs its own tokens, so no other server is asked."""
-    port = proc.free_base_port([0])
+def google_credentials(folder):
+    """The file of a service account. It signs its own tokens, so no other server is asked."""
     openssl(folder, "genpkey -algorithm RSA -out google.key")
     account = {"type": "service_account", "client_email": "dummy@polder.invalid", "private_key_id": "1"}
     credentials = folder / "google.json"
     credentials.write_text(json.dumps(account | {"private_key": (folder / "google.key").read_text()}))
+    return credentials
+
+
+@contextmanager
+def google(folder):
+    """Yields its port, and the options of a URL."""
+    port, credentials = proc.free_base_port([0]), google_credentials(folder)
     flags = f"start --host=127.0.0.1 --port={port} --in-memory --default-bucket={BUCKET}"
     with service([GCS, *flags.split()], port, {"HOME": str(folder)}), scripted(_XmlApi(port)) as front:
         yield front.port, f"endpoint={front.url}&credentials={credentials}"

@@ -229,6 +229,7 @@ pub const PARTS: &[Part] = &[
     gate("order", Cases("test_order.py"), &[PythonClients, Binary], "messages, long pipelines, scans, scripts and client caches, on one shard and on several"),
     gate("standby", Cases("test_standby.py"), &[PythonClients, Binary], "a standby follows and is promoted; one writer for an archive; drills"),
     gate("import-aof", Py("import_aof"), &[PythonClients, Redis, Binary], "append-only files import as Redis loads them"),
+    gate("buckets", Cases("test_buckets.py"), &[OpenSsl, Binary], "archive tiers, kept subject keys and expiring credentials, on a bucket in memory"),
     gate("outside", Cases("test_outside.py"), &[OpenSsl, Strace, Binary], "the outgoing proxy, certificates of stores and client ports, folders without hard links"),
     gate("chart", Py("chart"), &[Helm, Binary], "the Helm chart renders, and wrong values fail with their name"),
     gate("export", Py("export"), &[PythonClients, Redis, Binary], "RDB exports load in Redis; their limits, refusals and logins"),

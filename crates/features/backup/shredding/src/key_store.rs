@@ -246,10 +246,7 @@ impl KeyStore {
         let buckets = before.buckets.iter().map(|(bucket, (version, _))| name(*bucket, *version));
         let refreshed = buckets.chain([MARKER, RULES].map(String::from)).try_for_each(|name| self.store.refresh(&name));
         // A store that ignores the precondition may have got a version back that an erasure has just deleted.
-        let after = self.read()?;
-        if !after.is_same(&before) {
-            self.delete_versions_before(&after)?;
-        }
+        self.delete_versions_before(&self.read()?)?;
         Ok(refreshed?)
     }
 
