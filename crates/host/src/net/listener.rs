@@ -1,5 +1,13 @@
 //! Binding a port, and the accept loop.
+//!
+//! ```text
+//!   accept ─▶ a proxy's header ─▶ TLS handshake ─▶ permit ─▶ the protocol
+//! ```
+//!
+//! A connection passes the steps after the first in a task of its own, so it delays no other. Invariant: connections that await their
+//! header use only what the served ones leave of the port's limit. When that is used up, the oldest gives way to a new connection.
 
+use super::pending::{Pending, Slot};
 use super::proxied::{self, Proxies};
 use super::transport::Acceptor;
 use super::{Stream, Transport};
@@ -7,7 +15,6 @@ use crate::error::StartError;
 use crate::tasks;
 use config::TrustedProxies;
 use futures_util::FutureExt as _;
-use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -18,12 +25,13 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
 /// Connections that may wait to be accepted. Clients that reconnect together after a failover must not run into the kernel's retries.
 const BACKLOG: u32 = 4096;
-/// Idle time before TCP probes a connection. Redis connections follow `tcp-keepalive` instead.
-const KEEPALIVE_IDLE: Duration = Duration::from_secs(300);
+/// Idle time before TCP probes a connection, as in etcd. The probes also keep a balancer from dropping a quiet watch. Redis connections
+/// follow `tcp-keepalive` instead.
+const KEEPALIVE_IDLE: Duration = Duration::from_secs(30);
 /// Pause after a failed accept, whose usual cause is the limit of open files.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-/// Connections of one port whose PROXY header is awaited. Further ones wait in the backlog.
-const HEADERS_AWAITED_MAX: usize = 256;
+/// Connections that may await their header although a protocol has all the clients that it takes, so that it can refuse them in words.
+const SILENT_MIN: usize = 32;
 
 /// A port that is bound and still refuses connections.
 pub struct BoundPort {
@@ -74,11 +82,6 @@ pub struct Listener {
     proxies: Proxies,
 }
 
-/// A connection with its client's address; `None` if it was refused.
-type Arrival = Option<(TcpStream, SocketAddr)>;
-/// Connections of trusted proxies whose header is being read.
-type Awaited = FuturesUnordered<futures_util::future::BoxFuture<'static, Arrival>>;
-
 impl Listener {
     /// Takes the PROXY protocol from these proxies. For client ports only.
     #[must_use]
@@ -96,7 +99,7 @@ impl Listener {
         self.socket.local_addr()
     }
 
-    /// A limit for protocols that count and refuse their connections themselves.
+    /// A limit that is never reached.
     pub const UNLIMITED: usize = Semaphore::MAX_PERMITS;
 
     /// The transport security of the node that listens here.
@@ -105,85 +108,54 @@ impl Listener {
     }
 
     /// Runs `connection` as a task for each client, until this future is dropped. Clients beyond `limit` wait in the backlog.
-    pub async fn serve<F>(&self, limit: usize, mut connection: impl FnMut(Stream) -> F)
+    pub async fn serve<F>(&self, limit: usize, connection: impl FnMut(Stream) -> F)
     where
         F: Future<Output = ()> + Send + 'static,
     {
         let permits = Arc::new(Semaphore::new(limit));
-        let mut spawn = |stream, permit: OwnedSemaphorePermit| {
-            if permit.semaphore().available_permits() == 0 {
-                tracing::warn!(
-                    event = "connection-limit",
-                    port = self.purpose,
-                    "further clients of this port have to wait"
-                );
-            }
-            // An async block would hold the connection's future twice.
-            tasks::spawn("connection", connection(stream).map(move |()| drop(permit)));
-        };
-        let Some(acceptor) = self.transport.acceptor(self.service) else {
-            let mut awaited = Awaited::new();
-            while let Ok(permit) = permits.clone().acquire_owned().await {
-                let (socket, remote) = self.next_client(&mut awaited).await;
-                spawn(Stream::plain(socket, remote), permit);
-            }
-            return;
-        };
-        // Each stream in the channel holds a permit.
-        let (sender, mut established) = mpsc::unbounded_channel();
-        let serve_established = async {
-            while let Some((stream, permit)) = established.recv().await {
-                spawn(stream, permit);
-            }
-        };
-        tokio::join!(self.start_handshakes(acceptor, permits, sender), serve_established);
+        self.run(&permits, &Arc::default(), || permits.available_permits(), connection).await;
     }
 
-    /// Runs each handshake as a task. It takes a permit only when it has succeeded, so a stalled one keeps no client out.
-    async fn start_handshakes(
+    /// As `serve`, for a protocol that counts and refuses the clients of all its ports itself. `free` says how many more it takes.
+    pub async fn serve_counted<F>(&self, free: impl Fn() -> usize, connection: impl FnMut(Stream) -> F)
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        let permits = Arc::new(Semaphore::new(Listener::UNLIMITED));
+        self.run(&permits, &self.transport.silent, || free().max(SILENT_MIN), connection).await;
+    }
+
+    /// `silent` holds the connections that await their header, of which there may be `free()`.
+    async fn run<F>(
         &self,
-        acceptor: Acceptor,
-        permits: Arc<Semaphore>,
-        established: mpsc::UnboundedSender<(Stream, OwnedSemaphorePermit)>,
-    ) {
-        let mut awaited = Awaited::new();
-        while permits.acquire().await.is_ok() {
-            let (socket, remote) = self.next_client(&mut awaited).await;
-            let mut slot = acceptor.slot().await;
-            let (acceptor, permits, established) = (acceptor.clone(), permits.clone(), established.clone());
-            tasks::spawn("tls-handshake", async move {
-                let Some(stream) = acceptor.accept(socket, remote, &mut slot).await else { return };
-                tokio::select! {
-                    biased;
-                    // Sending fails if the port is no longer served, and that closes the connection.
-                    Ok(permit) = permits.acquire_owned() => drop(established.send((stream, permit))),
-                    () = slot.evicted() => {}
+        permits: &Arc<Semaphore>,
+        silent: &Arc<Pending>,
+        free: impl Fn() -> usize,
+        mut connection: impl FnMut(Stream) -> F,
+    ) where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        let (established, mut streams) = mpsc::unbounded_channel();
+        let acceptor = self.transport.acceptor(self.service);
+        let intake = Intake { port: self.purpose, acceptor, permits: permits.clone(), established };
+        let accept_all = async {
+            while permits.acquire().await.is_ok() {
+                let (socket, source) = self.accept().await;
+                // A direct client takes a slot for a moment, which makes room for it.
+                let slot = if self.proxies.is_empty() { None } else { Some(silent.admit(&free).await) };
+                match slot.filter(|_| self.proxies.includes(source)) {
+                    Some(slot) => drop(tasks::spawn("proxy-header", intake.clone().take_proxied(socket, source, slot))),
+                    None => intake.take(socket, source).await,
                 }
-            });
-        }
-    }
-
-    /// The next connection whose client is known. A header that is slow to arrive delays no other connection.
-    async fn next_client(&self, awaited: &mut Awaited) -> (TcpStream, SocketAddr) {
-        if self.proxies.is_empty() {
-            return self.accept().await;
-        }
-        loop {
-            let arrival = tokio::select! {
-                biased;
-                Some(arrival) = awaited.next() => arrival,
-                (socket, source) = self.accept(), if awaited.len() < HEADERS_AWAITED_MAX => {
-                    if !self.proxies.includes(source) {
-                        return (socket, source);
-                    }
-                    awaited.push(read_header(socket, source, self.purpose).boxed());
-                    None
-                }
-            };
-            if let Some(client) = arrival {
-                return client;
             }
-        }
+        };
+        let serve_all = async {
+            while let Some((stream, permit)) = streams.recv().await {
+                // An async block would hold the connection's future twice.
+                tasks::spawn("connection", connection(stream).map(move |()| drop(permit)));
+            }
+        };
+        tokio::join!(accept_all, serve_all);
     }
 
     async fn accept(&self) -> (TcpStream, SocketAddr) {
@@ -201,14 +173,61 @@ impl Listener {
     }
 }
 
-async fn read_header(mut socket: TcpStream, proxy: SocketAddr, port: &'static str) -> Arrival {
-    match proxied::read_client(&mut socket, proxy).await {
-        Ok(client) => Some((socket, client)),
-        Err(error) if error.kind() == io::ErrorKind::InvalidData => {
-            tracing::warn!(%error, %proxy, port, "a proxy's connection was refused");
-            None
+/// The steps between accepting a connection and serving it.
+#[derive(Clone)]
+struct Intake {
+    port: &'static str,
+    acceptor: Option<Acceptor>,
+    permits: Arc<Semaphore>,
+    /// Bounded by the permits, of which each stream holds one.
+    established: mpsc::UnboundedSender<(Stream, OwnedSemaphorePermit)>,
+}
+
+impl Intake {
+    /// Takes a connection of a trusted proxy, unless it loses its slot first or the port is no longer served.
+    async fn take_proxied(self, mut socket: TcpStream, proxy: SocketAddr, mut slot: Slot) {
+        let port = self.port;
+        let take = async {
+            match proxied::read_client(&mut socket, proxy).await {
+                Ok(client) => self.take(socket, client).await,
+                Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+                    tracing::warn!(%error, %proxy, port, "a proxy's connection was refused");
+                }
+                // Health checks end with a reset.
+                Err(_) => {}
+            }
+        };
+        tokio::select! {
+            biased;
+            () = take => {}
+            () = slot.evicted() => {
+                tracing::warn!(event = "connection-limit", port, "a proxy's oldest unused connection was closed for a new one");
+            }
+            () = self.established.closed() => {}
         }
-        // Health checks end with a reset.
-        Err(_) => None,
+    }
+
+    /// Takes a connection whose client is known. Returns once it holds a permit, or the slot of a handshake.
+    async fn take(&self, socket: TcpStream, client: SocketAddr) {
+        let Some(acceptor) = self.acceptor.clone() else { return self.hand_over(Stream::plain(socket, client)).await };
+        let (mut slot, intake) = (acceptor.slot().await, self.clone());
+        // A handshake takes a permit only when it has succeeded, so a stalled one keeps no client out.
+        tasks::spawn("tls-handshake", async move {
+            let Some(stream) = acceptor.accept(socket, client, &mut slot).await else { return };
+            tokio::select! {
+                biased;
+                () = intake.hand_over(stream) => {}
+                () = slot.evicted() => {}
+            }
+        });
+    }
+
+    async fn hand_over(&self, stream: Stream) {
+        let Ok(permit) = self.permits.clone().acquire_owned().await else { return };
+        if self.permits.available_permits() == 0 {
+            tracing::warn!(event = "connection-limit", port = self.port, "further clients of this port have to wait");
+        }
+        // Sending fails if the port is no longer served, and that closes the connection.
+        drop(self.established.send((stream, permit)));
     }
 }

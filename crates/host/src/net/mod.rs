@@ -8,6 +8,7 @@ mod dns;
 mod guard;
 mod listener;
 pub mod probe;
+mod pending;
 mod proxied;
 mod records;
 mod stream;

@@ -19,7 +19,7 @@ const LINE_BYTES_MAX: usize = 107;
 const V2_FIXED_BYTES: usize = 16;
 const V2_LOCAL: u8 = 0x20;
 const V2_PROXY: u8 = 0x21;
-/// A proxy sends its header at once. A source that stays silent for this long is a client itself.
+/// How long a header may take after its first byte. That byte may come at any time: AWS' balancer waits for the client's.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(3);
 /// The pause before a header that has arrived in part is looked at again.
 const PARTIAL_PAUSE: Duration = Duration::from_millis(5);
@@ -71,10 +71,11 @@ pub(super) fn is_header(start: &[u8]) -> bool {
     start.starts_with(V2_SIGNATURE) || V1_SIGNATURES.iter().any(|signature| start.starts_with(signature))
 }
 
-/// Consumes the header of a trusted source, if it sends one, and returns the client's address.
+/// Consumes the header of a trusted source, if it sends one, and returns the client's address. Waits for the first byte without a limit.
 pub(super) async fn read_client(socket: &mut TcpStream, proxy: SocketAddr) -> io::Result<SocketAddr> {
     let invalid = |why| io::Error::new(io::ErrorKind::InvalidData, why);
     let (mut start, mut seen) = ([0; LINE_BYTES_MAX], 0);
+    socket.peek(&mut start).await?;
     let read = async {
         loop {
             seen = socket.peek(&mut start).await?;

@@ -48,7 +48,11 @@ const REVOKED: Reply = Reply::error("DENIED the client certificate is revoked");
 pub async fn listen(node: Arc<Node>, exports: Arc<Exports>, listener: Listener, port: Port) {
     // Until the users are known, nothing can be authorised: clients wait in the backlog.
     node.users.wait_until_known().await;
-    listener.serve(Listener::UNLIMITED, |stream| accept(node.clone(), exports.clone(), stream, port)).await;
+    let free = || {
+        let limit: usize = node.gateway.settings.value("maxclients").parse().unwrap_or(node.config.limits.max_clients);
+        limit.saturating_sub(node.gateway.clients.len())
+    };
+    listener.serve_counted(free, |stream| accept(node.clone(), exports.clone(), stream, port)).await;
 }
 
 async fn accept(node: Arc<Node>, exports: Arc<Exports>, stream: Stream, port: Port) {

@@ -1,9 +1,9 @@
 //! From an accepted socket to a stream, on a port that speaks TLS.
 
-use super::Secure;
-use super::pending::Slot;
 use super::refusals::{Reason, answer_plain_text, linger};
 use crate::net::{Stream, probe};
+use super::{PEER_HANDSHAKES_MAX, Secure};
+use crate::net::pending::Slot;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -30,8 +30,12 @@ pub struct Acceptor {
 impl Acceptor {
     /// Waits until another handshake may begin.
     pub async fn slot(&self) -> Slot {
-        let is_peer = self.service == Service::Peer;
-        if is_peer { &self.secure.pending_peers } else { &self.secure.pending_clients }.admit().await
+        let secure = &self.secure;
+        let (pending, limit) = match self.service {
+            Service::Peer => (&secure.pending_peers, secure.handshakes_max.min(PEER_HANDSHAKES_MAX)),
+            _ => (&secure.pending_clients, secure.handshakes_max),
+        };
+        pending.admit(|| limit).await
     }
 
     /// `None` if the connection was refused, which is logged, was a link probe, or ended before it sent anything.

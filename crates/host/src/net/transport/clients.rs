@@ -28,12 +28,12 @@ pub(super) fn note(newest: &mut Newest, ClientCertificate { common_name, serial,
 impl Transport {
     /// The record, for metrics and for saving.
     pub fn client_certificates(&self) -> Newest {
-        self.0.as_ref().map(|secure| secure.clients.lock().clone()).unwrap_or_default()
+        self.secure.as_ref().map(|secure| secure.clients.lock().clone()).unwrap_or_default()
     }
 
     /// Adds the record of an earlier process.
     pub fn restore_client_certificates(&self, saved: Newest) {
-        let Some(secure) = &self.0 else { return };
+        let Some(secure) = &self.secure else { return };
         for (common_name, (serial, expires)) in saved {
             note(&mut secure.clients.lock(), &ClientCertificate { common_name, serial, expires: WallMs(expires) });
         }
@@ -46,7 +46,7 @@ impl Transport {
         now: WallMs,
         logs_in: impl Fn(&ClientCertificate) -> bool,
     ) -> BTreeMap<String, (u64, Option<u64>)> {
-        let Some(secure) = &self.0 else { return BTreeMap::new() };
+        let Some(secure) = &self.secure else { return BTreeMap::new() };
         let (open, mut newest) = (secure.watchlist.certificates(), secure.clients.lock());
         newest.retain(|user, (serial, expires)| {
             let known =

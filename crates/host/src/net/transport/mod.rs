@@ -4,14 +4,12 @@
 //! |---|---|
 //! | `accept` | tells TLS from plain text, and makes the server's handshake |
 //! | `clients` | remembers each user's newest certificate |
-//! | `pending` | bounds the handshakes in progress |
 //! | `refusals` | answers, counts and logs refused connections |
 //! | `reload` | loads changed files |
 //! | `watchlist` | ends open connections whose certificate is no longer valid |
 
 mod accept;
 mod clients;
-mod pending;
 mod refusals;
 mod reload;
 mod watchlist;
@@ -20,15 +18,15 @@ pub(super) use accept::Acceptor;
 pub use refusals::is_tls_alert;
 pub(super) use watchlist::Watch;
 
-use super::Stream;
+use super::pending::Pending;
 use super::records::RecordLayer;
+use super::Stream;
 use crate::clock;
 use crate::error::StartError;
 use audit::Port;
 use cluster::NodeRecord;
 use config::{Config, TlsMode, TlsSettings, certificate_warnings};
 use parking_lot::{Mutex, RwLock};
-use pending::Pending;
 use refusals::Refusals;
 use std::io;
 use std::net::SocketAddr;
@@ -50,9 +48,13 @@ pub const HANDSHAKES_MAX: usize = CLIENT_HANDSHAKES_MAX + PEER_HANDSHAKES_MAX;
 /// The memory of an idle connection with TLS: rustls' state and its buffer for records, and the protocol's own state.
 const SESSION_BYTES: usize = 16 * 1024;
 
-/// The transport security of one node. Cheap to clone. The default has no TLS.
+/// What the ports and the outgoing connections of one node share. Cheap to clone. The default has no TLS.
 #[derive(Clone, Default)]
-pub struct Transport(Option<Arc<Secure>>);
+pub struct Transport {
+    secure: Option<Arc<Secure>>,
+    /// The proxies' connections that await their header, on the ports that share one limit of clients.
+    pub(super) silent: Arc<Pending>,
+}
 
 struct Secure {
     node: NodeId,
@@ -64,6 +66,8 @@ struct Secure {
     reload_errors: Mutex<Vec<String>>,
     watchlist: Watchlist,
     clients: Mutex<clients::Newest>,
+    /// The most handshakes in progress on the client ports.
+    handshakes_max: usize,
     /// Separate, so that clients cannot crowd out peers.
     pending_clients: Arc<Pending>,
     pending_peers: Arc<Pending>,
@@ -105,11 +109,11 @@ pub struct TlsReport {
 impl Transport {
     /// Loads the files, and starts the tasks that keep them current. Must be called within a runtime.
     pub fn start(config: &Config) -> Result<Transport, StartError> {
-        let Some(files) = config.tls.files.clone() else { return Ok(Transport::default()) };
+        let plain = Transport::default();
+        let Some(files) = config.tls.files.clone() else { return Ok(plain) };
         let contents = files.read();
         let credentials = Credentials::load(&files, &contents, clock::for_certificates()).map_err(StartError::Tls)?;
         let credentials = credentials.with_clock(tls::Clock(clock::for_certificates));
-        let client_handshakes = (config.limits.max_clients / 4).clamp(32, CLIENT_HANDSHAKES_MAX);
         let secure = Arc::new(Secure {
             node: config.node,
             settings: config.tls.clone(),
@@ -119,20 +123,21 @@ impl Transport {
             reload_errors: Mutex::default(),
             watchlist: Watchlist::default(),
             clients: Mutex::default(),
-            pending_clients: Pending::new(client_handshakes),
-            pending_peers: Pending::new(client_handshakes.min(PEER_HANDSHAKES_MAX)),
+            handshakes_max: (config.limits.max_clients / 4).clamp(32, CLIENT_HANDSHAKES_MAX),
+            pending_clients: Arc::default(),
+            pending_peers: Arc::default(),
             refusals: Refusals::default(),
             sessions: Arc::default(),
             handshakes: AtomicU64::new(0),
             plain_connections: AtomicU64::new(0),
         });
         reload::start(&secure, contents)?;
-        Ok(Transport(Some(secure)))
+        Ok(Transport { secure: Some(secure), ..plain })
     }
 
     /// What a port of this kind needs, unless it is plain text only.
     pub(super) fn acceptor(&self, service: Service) -> Option<Acceptor> {
-        let secure = self.0.clone()?;
+        let secure = self.secure.clone()?;
         let mode = if service == Service::Peer { secure.settings.peers } else { secure.settings.clients };
         (mode != TlsMode::Off).then_some(Acceptor { secure, service, allows_plain: mode != TlsMode::Require })
     }
@@ -141,7 +146,7 @@ impl Transport {
     /// `limit` that it is a node and has that host. There is no fallback to plain text.
     pub async fn dial(&self, socket: TcpStream, endpoint: &str, limit: Duration) -> io::Result<Stream> {
         let remote = socket.peer_addr()?;
-        let Some(secure) = self.0.as_ref().filter(|secure| secure.settings.peers.is_preferred()) else {
+        let Some(secure) = self.secure.as_ref().filter(|secure| secure.settings.peers.is_preferred()) else {
             return Ok(Stream::plain(socket, remote));
         };
         let loaded = secure.loaded();
@@ -157,24 +162,24 @@ impl Transport {
 
     /// An estimate of the memory that open TLS connections hold.
     pub fn memory_bytes(&self) -> usize {
-        self.0.as_ref().map_or(0, |secure| (Arc::strong_count(&secure.sessions) - 1) * SESSION_BYTES)
+        self.secure.as_ref().map_or(0, |secure| (Arc::strong_count(&secure.sessions) - 1) * SESSION_BYTES)
     }
 
     /// Has `record` called with the port, the address and the cause of each refused certificate that is logged.
     pub fn report_refused_certificates(&self, record: impl Fn(Port, SocketAddr, &str) + Send + Sync + 'static) {
-        if let Some(secure) = &self.0 {
+        if let Some(secure) = &self.secure {
             secure.refusals.on_certificate.get_or_init(|| Box::new(record));
         }
     }
 
     /// The files in use; `None` without TLS.
     pub fn credentials(&self) -> Option<Arc<Credentials>> {
-        Some(self.0.as_ref()?.loaded().credentials)
+        Some(self.secure.as_ref()?.loaded().credentials)
     }
 
     /// `None` without TLS.
     pub fn report(&self) -> Option<TlsReport> {
-        let secure = self.0.as_ref()?;
+        let secure = self.secure.as_ref()?;
         let Loaded { credentials, generation } = secure.loaded();
         Some(TlsReport {
             warnings: secure.warnings(&credentials),
