@@ -35,7 +35,7 @@ use crate::clock;
 use crate::datadir::{Decision, Directories, Joined};
 use crate::error::StartError;
 use crate::link::{LinkError, RetryLog, handshake, read_hello};
-use crate::net::{ConnectError, Listener, Stream, Transport, connect};
+use crate::net::{ConnectError, Listener, Stream, Transport, connect, connect_to, or_last_known};
 use bytes::BytesMut;
 use cluster::directories::{Ledger, PeerMaps, Testimony};
 use cluster::{ClusterMap, ClusterVersion, NodeRecord, PeerMessage, Refused};
@@ -380,7 +380,9 @@ async fn query_each(
         asking.spawn(async move {
             let ask =
                 |socket| async { query(transport.dial(socket, &address, QUERY_TIMEOUT).await?, &hello, node).await };
-            let asked = connect(&address, QUERY_TIMEOUT, ask).await;
+            let ask_at = |last_known| async move { ask(connect_to(last_known, QUERY_TIMEOUT).await?).await };
+            let last_known = node.and_then(|node| transport.last_known.get(node, &address));
+            let asked = or_last_known(connect(&address, QUERY_TIMEOUT, ask).await, last_known, ask_at).await;
             asked.map_err(|error| Failure { node, address, error })
         });
     }

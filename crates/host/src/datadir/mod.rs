@@ -13,6 +13,7 @@
 //!     keyring.json    with encryption: the data keys, wrapped by the master key
 //!     inherited.toml  the shared settings that the node inherited when it joined
 //!     clone.toml      the configuration of a clone
+//!     addresses.bin   where the peers' names last led; it may be deleted
 //!     clients.bin     with TLS: when users' certificates expire; it may be lost
 //!     clock.bin       what the node last knew of the time; it may be deleted
 //!     history.bin     a day of the node's metrics; it may be deleted

@@ -1,4 +1,4 @@
-//! Small files whose loss does no harm: the history of metrics, the recent events, the alert ledger, failed consistency checks and the time.
+//! Small files whose loss does no harm: the history of metrics, the recent events, the alert ledger, failed consistency checks, the time and the peers' addresses.
 //!
 //! ```text
 //!   magic and version (8) │ data key, 0 for none (4) │ salt (16) │ content │ tag, if encrypted (16) │ CRC-32C of all before (4)
@@ -41,13 +41,16 @@ impl SideFile {
     pub const CLIENTS: SideFile = SideFile { name: "clients.bin", magic: b"PLDCLNT1", is_synced: false };
     /// What the node last knew of the time.
     pub(super) const CLOCK: SideFile = SideFile { name: "clock.bin", magic: b"PLDCLCK1", is_synced: true };
-    pub(super) const ALL: [SideFile; 6] = [
+    /// The last known addresses of the peers' names.
+    pub(crate) const ADDRESSES: SideFile = SideFile { name: "addresses.bin", magic: b"PLDADDR1", is_synced: true };
+    pub(super) const ALL: [SideFile; 7] = [
         SideFile::HISTORY,
         SideFile::EVENTS,
         SideFile::ALERTS,
         SideFile::DIFFERENCES,
         SideFile::CLIENTS,
         SideFile::CLOCK,
+        SideFile::ADDRESSES,
     ];
 
     /// Replaces the file, under the active data key if there is one.

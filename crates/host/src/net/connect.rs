@@ -22,6 +22,15 @@ const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 pub enum ConnectError<E = io::Error> {
     /// The text is not `host:port`, or the host does not resolve.
     Resolve(io::Error),
+    /// The host does not resolve, and its last known address failed.
+    LastKnown {
+        /// The resolver's error.
+        unresolved: io::Error,
+        /// The address that was tried instead.
+        address: SocketAddr,
+        /// Its error.
+        error: Box<E>,
+    },
     /// Every address failed.
     Attempts {
         /// The error of each address.
@@ -34,11 +43,12 @@ pub enum ConnectError<E = io::Error> {
 impl<E> ConnectError<E> {
     /// The errors of the addresses that were tried.
     pub fn attempts(&self) -> impl Iterator<Item = &E> {
-        let errors = match self {
-            ConnectError::Resolve(_) => None,
-            ConnectError::Attempts { errors, .. } => Some(errors.values()),
+        let (last_known, resolved) = match self {
+            ConnectError::Resolve(_) => (None, None),
+            ConnectError::LastKnown { error, .. } => (Some(&**error), None),
+            ConnectError::Attempts { errors, .. } => (None, Some(errors.values())),
         };
-        errors.into_iter().flatten()
+        resolved.into_iter().flatten().chain(last_known)
     }
 }
 
@@ -49,6 +59,13 @@ impl<E: Display> Display for ConnectError<E> {
                 f.write_str("the address is not host:port")
             }
             ConnectError::Resolve(error) => write!(f, "the name does not resolve: {error}"),
+            ConnectError::LastKnown { unresolved, address, error } => {
+                write!(
+                    f,
+                    "the name does not resolve: {unresolved}; at its last known address {}: {error}",
+                    address.ip()
+                )
+            }
             ConnectError::Attempts { errors, is_name } => {
                 let describe = |(address, error): (&SocketAddr, &E)| {
                     if *is_name { format!("at {}: {error}", address.ip()) } else { error.to_string() }
@@ -71,6 +88,20 @@ pub async fn connect<T, E: From<io::Error>, F: Future<Output = Result<T, E>>>(
     let addresses = resolve(endpoint, limit).await.map_err(ConnectError::Resolve)?;
     let is_name = endpoint.parse::<SocketAddr>().is_err();
     race(addresses, limit, handshake).await.map_err(|errors| ConnectError::Attempts { errors, is_name })
+}
+
+/// Passes the result of [`connect`] on. If the name did not resolve and has a `last_known` address, makes an `attempt` there instead.
+pub async fn or_last_known<T, E, F: Future<Output = Result<T, E>>>(
+    connected: Result<T, ConnectError<E>>,
+    last_known: Option<SocketAddr>,
+    attempt: impl FnOnce(SocketAddr) -> F,
+) -> Result<T, ConnectError<E>> {
+    match (connected, last_known) {
+        (Err(ConnectError::Resolve(unresolved)), Some(address)) => attempt(address)
+            .await
+            .map_err(|error| ConnectError::LastKnown { unresolved, address, error: Box::new(error) }),
+        (connected, _) => connected,
+    }
 }
 
 /// Connects to whichever address of `endpoint` accepts first, for threads outside of an async runtime. `limit` applies to resolving
@@ -105,7 +136,7 @@ async fn race<T, E: From<io::Error>, F: Future<Output = Result<T, E>>>(
     let mut attempts = FuturesUnordered::new();
     let mut errors = BTreeMap::new();
     loop {
-        attempts.extend(untried.next().map(|address| async move { (address, open(address, limit).await) }));
+        attempts.extend(untried.next().map(|address| async move { (address, connect_to(address, limit).await) }));
         let ended = tokio::select! {
             biased;
             ended = attempts.next() => ended,
@@ -123,7 +154,8 @@ async fn race<T, E: From<io::Error>, F: Future<Output = Result<T, E>>>(
     }
 }
 
-async fn open(address: SocketAddr, limit: Duration) -> io::Result<TcpStream> {
+/// Connects to one address within `limit`.
+pub async fn connect_to(address: SocketAddr, limit: Duration) -> io::Result<TcpStream> {
     let timed_out = |_| io::Error::new(io::ErrorKind::TimedOut, "connection timed out");
     let stream = timeout(limit, TcpStream::connect(address)).await.map_err(timed_out)??;
     stream.set_nodelay(true)?;

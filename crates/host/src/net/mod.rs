@@ -6,6 +6,7 @@
 mod connect;
 mod dns;
 mod guard;
+mod last_known;
 mod listener;
 pub mod probe;
 mod pending;
@@ -15,8 +16,10 @@ mod stream;
 mod transport;
 
 pub use connect::{ConnectError, connect, connect_blocking};
+pub(crate) use connect::{connect_to, or_last_known};
 pub use dns::{BoundDns, DnsSockets};
 pub use guard::Guard;
+pub(crate) use last_known::LastKnown;
 pub use listener::{BoundPort, Listener};
 pub use proxied::{Proxies, forwarded_client};
 pub use stream::{SharedStream, Stream};

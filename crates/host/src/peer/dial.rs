@@ -3,13 +3,14 @@
 use super::Witness;
 use crate::bootstrap::identity_grace;
 use crate::link::{HELLO_TIMEOUT, LinkError, Outbox, RetryLog, WRITE_TIMEOUT, Wire, handshake};
-use crate::net::{ConnectError, SharedStream, Stream, connect};
-use crate::{End, Node, clock};
+use crate::net::{ConnectError, SharedStream, Stream, connect, connect_to, or_last_known};
+use crate::{End, Node, clock, tasks};
 use bytes::BytesMut;
 use cluster::directories::Side;
 use cluster::{ClusterVersion, Feature, NodeRecord, PeerMessage};
 use protocol::peer::{FrameError, Hello, Link};
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use stdx::{Backoff, NodeId, Rng};
@@ -68,6 +69,7 @@ async fn dial(
                 outbox.set_up(true);
                 tracing::info!(%peer, %address, "link up");
                 node.link_up(peer);
+                remember(&node, peer, &address, stream.remote_addr());
                 let first = witness.map(Witness::announcement);
                 let end = tokio::select! {
                     biased;
@@ -105,6 +107,17 @@ async fn dial(
             Some(_) = events.next() => backoff.reset(),
         }
     }
+}
+
+/// Keeps the address at which `endpoint` has led to the peer. The link does not wait for the disk.
+fn remember(node: &Node, peer: NodeId, endpoint: &str, address: SocketAddr) {
+    let (last_known, peers) = (node.transport.last_known.clone(), node.peers.outboxes());
+    last_known.note(peer, endpoint, address, |id| peers.contains_key(&id));
+    tasks::spawn("peer-addresses", async move {
+        if let Err(error) = tasks::blocking(move || last_known.save()).await {
+            tracing::warn!(%error, "the peers' addresses could not be saved; they are written with the next link");
+        }
+    });
 }
 
 /// Why there is no link. A fork stays in the text while the other side is down.
@@ -145,6 +158,31 @@ enum DialError {
     Declined(#[from] LinkError),
 }
 
+/// Exchanges `Hello`s with `peer` at an address of `endpoint`, or else at its last known one.
+async fn reach(
+    node: &Node,
+    peer: NodeId,
+    endpoint: &str,
+    hello: &Hello,
+) -> Result<(Stream, Hello, u8), ConnectError<LinkError>> {
+    let greet = |socket: TcpStream, asks_only: bool| async move {
+        platform::set_tcp_user_timeout(&socket, WRITE_TIMEOUT)?;
+        let mut stream = node.transport.dial(socket, endpoint, HELLO_TIMEOUT).await?;
+        // A gateway asks for the peer's ledger too.
+        let (directory_status, keeps_ledger) = (node.replicas.directory_status(), !asks_only);
+        let ours = Hello { directory_status, wall: clock::wall(), keeps_ledger, asks_only, ..hello.clone() };
+        let (theirs, version) = handshake(&mut stream, &mut BytesMut::new(), &ours, Some(peer)).await?;
+        Ok::<_, LinkError>((stream, theirs, version))
+    };
+    // The address may have passed to another node, which would close its link from this one for a new link. A query shows who is there.
+    let ask_and_greet = |address| async move {
+        greet(connect_to(address, CONNECT_LIMIT).await?, true).await?;
+        greet(connect_to(address, CONNECT_LIMIT).await?, false).await
+    };
+    let connected = connect(endpoint, CONNECT_LIMIT, |socket| greet(socket, false)).await;
+    or_last_known(connected, node.transport.last_known.get(peer, endpoint), ask_and_greet).await
+}
+
 /// Returns a connection that the peer has accepted as this node's link, the peer's `Hello`, and the agreed protocol version.
 async fn open(
     node: &Node,
@@ -155,16 +193,7 @@ async fn open(
 ) -> Result<(Stream, Hello, u8), DialError> {
     let before = witness.map(|witness| (witness, witness.ledger()));
     let followed = node.peers.followed.lock().record_of(peer);
-    let greet = |socket: TcpStream| async move {
-        platform::set_tcp_user_timeout(&socket, WRITE_TIMEOUT)?;
-        let mut stream = node.transport.dial(socket, address, HELLO_TIMEOUT).await?;
-        // A gateway asks for the peer's ledger too.
-        let (directory_status, keeps_ledger) = (node.replicas.directory_status(), true);
-        let ours = Hello { directory_status, wall: clock::wall(), keeps_ledger, ..hello.clone() };
-        let (theirs, version) = handshake(&mut stream, &mut BytesMut::new(), &ours, Some(peer)).await?;
-        Ok((stream, theirs, version))
-    };
-    let (stream, theirs, version) = connect(address, CONNECT_LIMIT, greet).await.map_err(DialError::Unreachable)?;
+    let (stream, theirs, version) = reach(node, peer, address, hello).await.map_err(DialError::Unreachable)?;
     node.check_peer_version(&theirs)?;
     if let Some(refused) = theirs.refused {
         return Err(LinkError::Refused(refused.why).into());

@@ -20,7 +20,7 @@ pub(super) use watchlist::Watch;
 
 use super::pending::Pending;
 use super::records::RecordLayer;
-use super::Stream;
+use super::{LastKnown, Stream};
 use crate::clock;
 use crate::error::StartError;
 use audit::Port;
@@ -54,6 +54,7 @@ pub struct Transport {
     secure: Option<Arc<Secure>>,
     /// The proxies' connections that await their header, on the ports that share one limit of clients.
     pub(super) silent: Arc<Pending>,
+    pub(crate) last_known: Arc<LastKnown>,
 }
 
 struct Secure {
@@ -109,7 +110,7 @@ pub struct TlsReport {
 impl Transport {
     /// Loads the files, and starts the tasks that keep them current. Must be called within a runtime.
     pub fn start(config: &Config) -> Result<Transport, StartError> {
-        let plain = Transport::default();
+        let plain = Transport { last_known: Arc::new(LastKnown::load(config)), ..Transport::default() };
         let Some(files) = config.tls.files.clone() else { return Ok(plain) };
         let contents = files.read();
         let credentials = Credentials::load(&files, &contents, clock::for_certificates()).map_err(StartError::Tls)?;
