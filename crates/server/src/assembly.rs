@@ -22,8 +22,8 @@ use host::mailbox::Waiter;
 use host::net::{Transport, until};
 use host::peer::Witness;
 use host::worker::{
-    ConsensusMachine, ConsensusStage, CopyThread, DiskPool, Helpers, LogThread, OFFLOAD_THREADS_PER_WORKER,
-    OffloadQueue, OffloadThread, StateThread, spawn,
+    ConsensusMachine, ConsensusStage, CopyThread, DiskPool, Helpers, LogThread, OffloadQueue, OffloadThread,
+    StateThread, spawn,
 };
 use host::{Memory, Node, Step, WorkerInbox, clock, peer, redundancy, tasks};
 use node::{
@@ -397,7 +397,7 @@ fn start_helpers(node: &Arc<Node>, runtime: &Runtime) -> io::Result<(Helpers, Ve
     let mut start_pool = |name: &str| -> io::Result<OffloadQueue> {
         let (offloads, queue) = mpsc::channel();
         let runner = OffloadThread { node: node.clone(), queue: Arc::new(queue.into()) };
-        for number in 0..OFFLOAD_THREADS_PER_WORKER * node.workers.len() {
+        for number in 0..host::worker::offload_threads(node.workers.len(), node.config.limits.memory.total_bytes) {
             let runner = runner.clone();
             threads.push(spawn(format!("{name}-{number}"), move || runner.run())?);
         }

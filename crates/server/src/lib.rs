@@ -23,7 +23,9 @@ pub use cluster::{Feature, NamespaceSettings, PausedSchedule, SiteState, Sites};
 pub use config;
 pub use host::QUICK_BUILD_NOTICE;
 pub use host::admission::exemptions;
-pub use host::datadir::{KEY_RING, Owner, allows_encryption, create_private_dir, make_private, set_aside};
+pub use host::datadir::{
+    KEY_RING, Owner, allows_encryption, create_private_dir, make_private, set_aside, stored_workers,
+};
 pub use host::error::StartError;
 pub use host::logging::output as log_output;
 pub use host::net::{ConnectError, HANDSHAKES_MAX, connect_blocking};

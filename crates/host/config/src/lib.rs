@@ -45,6 +45,7 @@ pub mod spelling;
 mod telemetry;
 #[cfg(test)]
 mod tests;
+mod threads;
 mod tls;
 mod trusted_proxies;
 mod typed;
@@ -72,6 +73,7 @@ pub use registry::RegistrySettings;
 pub use shared::{INHERITED_FILE, Inherited, SharedSettings, render_inherited};
 pub use source::Sources;
 pub use telemetry::{Collector, TelemetrySettings};
+pub use threads::{default_io_threads, default_workers};
 pub use tls::{TlsMode, TlsSettings, certificate_warnings};
 pub use trusted_proxies::TrustedProxies;
 pub use typed::default_memory_budget;

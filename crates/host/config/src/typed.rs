@@ -5,6 +5,7 @@ use super::error::{Origin, Report};
 use super::kind::{Value, unwrapped};
 use super::settings::{self, SETTINGS};
 use super::source::{Values, Written};
+use super::threads::{default_io_threads, default_workers};
 use super::{Allowed, Config, Limits, Listen, LogLimits, Logging, Memory, Raft, ScriptLimits, Timeouts};
 use cluster::placement::Rules;
 use cluster::{ClusterVersion, NamespaceId, NodeRecord, Role, gateway_number};
@@ -136,6 +137,7 @@ impl<'a> Typed<'a> {
 
     pub fn assemble(&self, listen: Listen, mut peers: BTreeMap<u64, NodeRecord>, report: &mut Report) -> Config {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
+        let budget_bytes = self.memory().total_bytes;
         let (token, tls) = (self.join().token, self.tls());
         // A join token implies the role, the node and the cluster, unless they are set.
         let token_for = |key: &str| token.as_ref().filter(|_| !self.is_written(key));
@@ -217,8 +219,8 @@ impl<'a> Typed<'a> {
                 vote_guard: self.duration("raft.vote_guard"),
                 election_timeout: self.duration("raft.election_timeout"),
             },
-            workers: self.count_or("workers", (cores / 2).max(1)),
-            io_threads: self.count_or("io_threads", cores),
+            workers: self.count_or("workers", default_workers(cores, budget_bytes)),
+            io_threads: self.count_or("io_threads", default_io_threads(cores, budget_bytes)),
             limits: self.limits(),
             placement: Rules {
                 repair_after: self.duration("placement.repair_after"),

@@ -198,6 +198,13 @@ impl DataDir {
     }
 }
 
+/// The number of workers that the directory at `path` was created with; `None` if it has no readable identity.
+#[must_use]
+pub fn stored_workers(path: &Path) -> Option<usize> {
+    let identity: Identity = serde_json::from_slice(&std::fs::read(path.join(IDENTITY)).ok()?).ok()?;
+    Some(identity.workers)
+}
+
 fn has_entries(directory: &Path) -> bool {
     std::fs::read_dir(directory).is_ok_and(|entries| entries.flatten().any(|entry| entry.file_name() != "lost+found"))
 }

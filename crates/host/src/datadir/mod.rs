@@ -49,7 +49,7 @@ pub use clone::{CopiedDir, Owner, check_clone};
 pub use disk::SharedDisk;
 pub use engine::{engine_number, stored_engine_number};
 pub(crate) use identity::save_cluster_version;
-pub use identity::{Decision, Directories, Joined, Stage};
+pub use identity::{Decision, Directories, Joined, Stage, stored_workers};
 pub use ledger::FoundLedger;
 pub(crate) use ledger::save_ledger;
 pub(crate) use maps::{FIRST_MAP, save_map};

@@ -30,7 +30,7 @@ pub use copy::{CopyQueue, CopyThread};
 pub use disk::DiskPool;
 pub use flush::FlushThread;
 pub use log::LogThread;
-pub use offload::{OFFLOAD_THREADS_PER_WORKER, OffloadQueue, OffloadThread};
+pub use offload::{OffloadQueue, OffloadThread, offload_threads};
 
 pub use state::{Helpers, StateThread};
 

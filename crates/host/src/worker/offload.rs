@@ -10,7 +10,15 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender};
 
 /// Threads per worker and per kind of offloaded work. Further offloaded shards wait for one of them; nothing else does.
-pub const OFFLOAD_THREADS_PER_WORKER: usize = 4;
+const THREADS_PER_WORKER: usize = 4;
+/// The memory budget that each thread of one kind needs. It binds where a data directory has more workers than the budget would give.
+const BUDGET_BYTES_PER_THREAD: usize = 32 << 20;
+
+/// The threads for one kind of offloaded work.
+#[must_use]
+pub fn offload_threads(workers: usize, budget_bytes: usize) -> usize {
+    (THREADS_PER_WORKER * workers).min((budget_bytes / BUDGET_BYTES_PER_THREAD).max(THREADS_PER_WORKER))
+}
 
 /// A shard, with its worker's number.
 type Offloaded = (usize, Offload<Waiter>);

@@ -45,7 +45,8 @@ pub fn serve(mut config: Config) -> ExitCode {
         return failure.report(false);
     }
     if let Some(open_max) = platform::raise_open_files_limit() {
-        keep_files_free(&mut config, open_max);
+        let workers = server::stored_workers(&config.data_dir).unwrap_or(config.workers);
+        keep_files_free(&mut config, workers, open_max);
     }
     match server::run(config) {
         Ok(()) => {
@@ -129,11 +130,11 @@ fn refuse(errors: &ConfigErrors) -> ExitCode {
 
 /// Lowers the client limits to fit the limit on open files, so that the log and the engine can always open theirs. Clients get half
 /// of a very low limit.
-fn keep_files_free(config: &mut Config, open_max: u64) {
+fn keep_files_free(config: &mut Config, workers: usize, open_max: u64) {
     let log = &config.limits.log;
-    let segments = config.workers as u64 * (log.max_log_bytes / log.segment_bytes);
+    let segments = (workers as u64).saturating_mul(log.max_log_bytes / log.segment_bytes);
     let handshakes = if config.tls.files.is_some() { server::HANDSHAKES_MAX as u64 } else { 0 };
-    let kept = FILES_BESIDES_CLIENTS + segments + handshakes;
+    let kept = segments.saturating_add(FILES_BESIDES_CLIENTS + handshakes);
     let available = open_max - kept.min(open_max / 2);
     let wanted = config.limits.max_clients as u64;
     let clients = wanted.min(available - available / ETCD_PART);
@@ -162,13 +163,13 @@ mod tests {
     #[test]
     fn clients_leave_files_for_the_data() {
         let mut config = server::config::load(&Sources::default()).unwrap();
-        (config.workers, config.limits.max_clients) = (2, 10_000);
+        config.limits.max_clients = 10_000;
         // Two logs of 32 segments each.
         for (open_max, clients, of_etcd) in
             [(26_160, 10_000, 10_000), (20_000, 10_000, 5_952), (4_200, 1_869, 201), (1_024, 448, 48)]
         {
             let mut config = config.clone();
-            keep_files_free(&mut config, open_max);
+            keep_files_free(&mut config, 2, open_max);
             let limits = &config.limits;
             assert_eq!((limits.max_clients, limits.max_etcd_clients), (clients, of_etcd));
             assert_eq!(config.warnings.len(), usize::from(clients < 10_000));

@@ -172,8 +172,8 @@ impl Layout {
     fn config_of(&self, node: &NodePlan, cores: usize) -> String {
         // The nodes share this machine, so each takes its part of the cores and of the memory.
         let memory_mib = ((server::config::default_memory_budget() / self.nodes.len()) >> 20).max(256);
-        let workers = (cores / (2 * self.nodes.len())).max(1);
-        let io_threads = (cores / self.nodes.len()).max(2);
+        let workers = server::config::default_workers(cores / self.nodes.len(), memory_mib << 20);
+        let io_threads = server::config::default_io_threads(cores / self.nodes.len(), memory_mib << 20).max(2);
         let kind =
             if node.is_gateway() { "role = \"gateway\"".to_owned() } else { format!("data_dir = {:?}", node.data()) };
         let mut text = format!(
