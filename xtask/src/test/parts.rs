@@ -232,6 +232,7 @@ pub const PARTS: &[Part] = &[
     gate("buckets", Cases("test_buckets.py"), &[OpenSsl, Binary], "archive tiers, kept subject keys and expiring credentials, on a bucket in memory"),
     gate("outside", Cases("test_outside.py"), &[OpenSsl, Strace, Binary], "the outgoing proxy, certificates of stores and client ports, folders without hard links"),
     gate("balancers", Cases("test_balancers.py"), &[Binary], "late PROXY headers, silent connections within the limits, keepalive"),
+    gate("boot", Cases("test_boot.py"), &[Faketime, Binary], "a late key file, a clock that is behind, a directory of a larger machine"),
     gate("chart", Py("chart"), &[Helm, Binary], "the Helm chart renders, and wrong values fail with their name"),
     gate("export", Py("export"), &[PythonClients, Redis, Binary], "RDB exports load in Redis; their limits, refusals and logins"),
     gate("bench", Py("bench"), &[Binary], "polder bench: each port, logins, Ctrl-C and bad input; it leaves no key behind"),
