@@ -41,4 +41,7 @@ pub struct Backup {
     pub full_every_seconds: u64,
     pub keep_seconds: u64,
     pub namespaces: Vec<String>,
+    /// Where the subject keys are kept. By default, the place that was named last.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub subject_keys: Option<String>,
 }

@@ -21,6 +21,7 @@ mod records;
 mod release;
 mod run;
 mod secrets;
+mod size;
 mod topology;
 mod translate;
 

@@ -1,6 +1,7 @@
 //! The state that a round of the controller observes. Pods, claims and members are indexed by their ordinal in the StatefulSet.
 
 use crate::desired::Backup;
+use crate::size::Size;
 use std::collections::BTreeMap;
 
 /// Kubernetes creates a missing pod within seconds, unless something refuses it.
@@ -94,6 +95,12 @@ pub struct Claim {
     pub is_leaving: bool,
     /// It has belonged to a member of a running cluster. Unlike the ConfigMap, this outlasts the release.
     pub is_bootstrapped: bool,
+    pub is_bound: bool,
+    pub request: Size,
+    /// The size of its volume, which may exceed the request; 0 until it is bound.
+    pub capacity: Size,
+    /// The size that the controller has noted for it.
+    pub grow_to: Option<Size>,
 }
 
 /// The ConfigMap `NAME-bootstrap`, which the pods read.
@@ -227,6 +234,11 @@ impl Pod {
 }
 
 impl Claim {
+    /// Whether it neither has this size nor asks for it.
+    pub fn is_below(&self, size: Size) -> bool {
+        self.request.max(self.capacity) < size
+    }
+
     /// Whether it holds a cluster's data, and is meant to stay.
     pub fn forbids_bootstrap(&self) -> bool {
         self.is_bootstrapped && !self.is_terminating

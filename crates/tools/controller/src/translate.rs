@@ -2,6 +2,7 @@
 
 use crate::kubernetes::text;
 use crate::observed::{Claim, Fault, Pod, StatefulSet, Strategy};
+use crate::size::Size;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
@@ -9,6 +10,8 @@ use serde_json::{Value, json};
 pub const LEAVING: &str = "polder/leaving";
 /// On a claim that has belonged to a member of a running cluster.
 pub const BOOTSTRAPPED: &str = "polder/bootstrapped";
+/// On a new claim: the size that it is to get.
+pub const GROW_TO: &str = "polder/grow-to";
 /// On the StatefulSet: a revision from which Kubernetes did not create a pod.
 pub const REJECTED_REVISION: &str = "polder/rejected-revision";
 /// On a pod that a user wants restarted with the latest template.
@@ -91,6 +94,10 @@ pub fn claim(object: &Value) -> Claim {
         is_lost: object["status"]["phase"] == "Lost",
         is_leaving: !metadata["annotations"][LEAVING].is_null(),
         is_bootstrapped: !metadata["annotations"][BOOTSTRAPPED].is_null(),
+        is_bound: object["status"]["phase"] == "Bound",
+        request: Size::parse(text(object, "/spec/resources/requests/storage")).unwrap_or_default(),
+        capacity: Size::parse(text(object, "/status/capacity/storage")).unwrap_or_default(),
+        grow_to: Size::parse(text(&metadata["annotations"][GROW_TO], "")),
     }
 }
 
@@ -221,6 +228,17 @@ mod tests {
             json!({ "creationTimestamp": "2030-01-01T00:00:00Z", "deletionTimestamp": "2030-01-01T01:00:00Z" });
         let at = |now: &str| pod(&json!({ "metadata": metadata }), now.parse().unwrap()).seconds_in_state;
         assert_eq!([at("2030-01-01T00:59:30Z"), at("2030-01-01T01:00:30Z")], [0, 30]);
+    }
+
+    #[test]
+    fn a_claim_has_its_sizes() {
+        let claim = claim(&json!({
+            "metadata": { "annotations": { GROW_TO: "1Ti" } },
+            "spec": { "resources": { "requests": { "storage": "10Gi" } } },
+            "status": { "phase": "Bound", "capacity": { "storage": "16Gi" } },
+        }));
+        let found = (claim.is_bound, claim.request, claim.capacity, claim.grow_to);
+        assert_eq!(found, (true, Size(10 << 30), Size(16 << 30), Some(Size(1 << 40))));
     }
 
     #[test]

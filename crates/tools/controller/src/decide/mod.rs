@@ -7,12 +7,14 @@ mod bootstrap;
 mod rollout;
 mod scaling;
 mod settings;
+mod sizes;
 #[cfg(test)]
 mod tests;
 mod volumes;
 
 use crate::desired::{Backup, Desired};
 use crate::observed::{Observed, Strategy};
+use crate::size::Size;
 
 /// One change. Numbers are ordinals.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,6 +25,9 @@ pub enum Action {
     DeleteClaim(u32),
     MarkLeaving(u32, bool),
     MarkBootstrapped(u32),
+    /// Notes the size that a claim is to get once it is bound.
+    MarkGrowth(u32, Size),
+    GrowClaim(u32, Size),
     /// Holds the StatefulSet, and records that Kubernetes creates no pod from its latest revision.
     RejectRevision,
     ClearRejection,
@@ -99,11 +104,14 @@ impl Decision {
 
 type Rule = fn(&Desired, &Observed) -> Option<Decision>;
 
-const RULES: [Rule; 13] = [
+const RULES: [Rule; 15] = [
     bootstrap::record,
+    // Before the mark that ends a claim's being new.
+    sizes::note,
     bootstrap::mark_claims,
     scaling::resize,
     volumes::replace,
+    sizes::grow,
     scaling::remove,
     rollout::check_creation,
     rollout::restart,

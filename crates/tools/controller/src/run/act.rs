@@ -2,10 +2,11 @@
 
 use crate::decide::Action;
 use crate::desired::Backup;
-use crate::kubernetes::Kind;
-use crate::observed::{Observed, Strategy};
+use crate::kubernetes::{Kind, Kubernetes};
+use crate::observed::{Claim, Observed, Strategy};
 use crate::records::{Records, owner};
-use crate::translate::{BOOTSTRAPPED, LEAVING, REJECTED_REVISION, update_strategy};
+use crate::size::Size;
+use crate::translate::{BOOTSTRAPPED, GROW_TO, LEAVING, REJECTED_REVISION, update_strategy};
 use crate::{Error, Release, Result};
 use api::{
     BackupState, Client, ClientError, Command, CreateApiToken, CreateUser, ErrorCode, ScheduleSettings, StartBackup,
@@ -33,9 +34,9 @@ pub fn act(records: &Records<'_>, observed: &Observed, client: Option<&Client>, 
         let patch = json!({ "metadata": metadata, "spec": { "updateStrategy": update_strategy(Strategy::Hold) } });
         kubernetes.patch(Kind::StatefulSet, &set.name, &patch).map(drop)
     };
-    let mark_claim = |ordinal: &u32, annotation: &str, is_set: bool| {
+    let mark_claim = |ordinal: &u32, annotation: &str, value: Option<&str>| {
         let claim = &observed.claims[ordinal];
-        let metadata = json!({ "uid": claim.uid, "annotations": { annotation: is_set.then_some("true") } });
+        let metadata = json!({ "uid": claim.uid, "annotations": { annotation: value } });
         kubernetes.patch(Kind::PersistentVolumeClaim, &claim.name, &json!({ "metadata": metadata })).map(drop)
     };
     let client = || client.ok_or_else(|| Error::Failed("no node answers".to_owned()));
@@ -51,8 +52,10 @@ pub fn act(records: &Records<'_>, observed: &Observed, client: Option<&Client>, 
             let claim = &observed.claims[ordinal];
             kubernetes.delete(Kind::PersistentVolumeClaim, &claim.name, &claim.uid)
         }
-        Action::MarkLeaving(ordinal, is_leaving) => mark_claim(ordinal, LEAVING, *is_leaving),
-        Action::MarkBootstrapped(ordinal) => mark_claim(ordinal, BOOTSTRAPPED, true),
+        Action::MarkLeaving(ordinal, is_leaving) => mark_claim(ordinal, LEAVING, is_leaving.then_some("true")),
+        Action::MarkBootstrapped(ordinal) => mark_claim(ordinal, BOOTSTRAPPED, Some("true")),
+        Action::MarkGrowth(ordinal, size) => mark_claim(ordinal, GROW_TO, Some(&size.to_string())),
+        Action::GrowClaim(ordinal, size) => grow_claim(kubernetes, &observed.claims[ordinal], *size),
         Action::RejectRevision => hold_with_rejected(Some(&set.update_revision)),
         Action::ClearRejection => hold_with_rejected(None),
         Action::RecordBootstrap => records.write("bootstrap", &json!({ "done": "true" })),
@@ -84,6 +87,19 @@ pub fn set_budget(records: &Records<'_>, allows_eviction: bool) -> Result<()> {
     }
 }
 
+/// The API server refuses this if the claim's StorageClass cannot expand volumes, or a quota is used up.
+fn grow_claim(kubernetes: &Kubernetes, claim: &Claim, size: Size) -> Result<()> {
+    let metadata = json!({ "uid": claim.uid, "annotations": { GROW_TO: null } });
+    let patch =
+        json!({ "metadata": metadata, "spec": { "resources": { "requests": { "storage": size.to_string() } } } });
+    match kubernetes.patch(Kind::PersistentVolumeClaim, &claim.name, &patch) {
+        Err(Error::Failed(why)) => {
+            Err(Error::Failed(format!("{why}. `kubectl annotate pvc {} {GROW_TO}-` keeps its size", claim.name)))
+        }
+        patched => patched.map(drop),
+    }
+}
+
 fn set_backup(client: &Client, backup: Option<&Backup>) -> Result<()> {
     let Some(backup) = backup else {
         let mut jobs = client.backups()?.jobs.into_iter();
@@ -95,6 +111,7 @@ fn set_backup(client: &Client, backup: Option<&Backup>) -> Result<()> {
     client.start_backup(&StartBackup {
         destination: backup.destination.clone(),
         namespaces: Some(backup.namespaces.clone()),
+        subject_keys: backup.subject_keys.clone(),
         schedule: Some(ScheduleSettings { full_every_ms, keep_ms, ..ScheduleSettings::default() }),
         ..StartBackup::default()
     })?;

@@ -1,4 +1,5 @@
 mod faults;
+mod sizes;
 
 use super::*;
 use crate::observed::{Bootstrap, Claim, Fault, Member, Membership, Pod, Recommendation, StatefulSet};
@@ -163,6 +164,12 @@ impl World {
             Action::DeleteClaim(ordinal) => drop(self.observed.claims.remove(&ordinal)),
             Action::MarkLeaving(ordinal, is_leaving) => self.claim(ordinal).is_leaving = is_leaving,
             Action::MarkBootstrapped(ordinal) => self.claim(ordinal).is_bootstrapped = true,
+            Action::MarkGrowth(ordinal, size) => self.claim(ordinal).grow_to = Some(size),
+            Action::GrowClaim(ordinal, size) => {
+                let claim = self.claim(ordinal);
+                assert!(claim.is_bound, "Kubernetes resizes only bound claims");
+                (claim.request, claim.grow_to) = (size, None);
+            }
             Action::RecordBootstrap => self.observed.bootstrap.is_done = true,
             Action::RecordHealthy => self.observed.bootstrap.was_healthy = true,
             Action::RejectRevision => {
@@ -374,11 +381,19 @@ fn the_backup_schedule_follows_the_values_and_a_users_own_is_left_alone() {
     let mut world = World::new(3);
     world.cluster().has_backup_schedule = true;
     world.rests(Ready, "Ready");
-    let backup = Backup { destination: "s3://b".into(), full_every_seconds: 60, keep_seconds: 600, namespaces: vec![] };
+    let backup = Backup {
+        destination: "s3://b".into(),
+        full_every_seconds: 60,
+        keep_seconds: 600,
+        namespaces: vec![],
+        subject_keys: None,
+    };
     world.desired.backup = Some(backup.clone());
     assert_eq!(world.settle(), [SetBackup(Some(backup.clone()))]);
     world.cluster().has_backup_schedule = false;
-    assert_eq!(world.settle(), [SetBackup(Some(backup))]);
+    assert_eq!(world.settle(), [SetBackup(Some(backup.clone()))]);
+    world.desired.backup = Some(Backup { subject_keys: Some("s3://keys".into()), ..backup });
+    assert_eq!(world.settle(), [SetBackup(world.desired.backup.clone())]);
     world.desired.backup = None;
     assert_eq!(world.settle(), [SetBackup(None)]);
 }
