@@ -22,6 +22,8 @@ EVERYTHING = {
     "tls.extraHosts": ["db.example", "192.0.2.1"],
     "encryption.existingSecret": "keys",
     "backup": {"destination": "/var/backups/polder/a", "existingClaim": "shared", "existingSecret": "s3"},
+    "backup.subjectKeys": "s3://keys/a",
+    "controller": {"podLabels": {"team": "ops"}, "podAnnotations": {"mesh": "none"}},
     "service.extraPorts": [{"name": "shop", "port": 6400}],
     "metrics": {"serviceMonitor": {"enabled": True, "labels": {"release": "prom"}}, "rules": {"enabled": True}},
     "image": {
@@ -72,6 +74,14 @@ WRONG = [
     {"tls.extraHosts": ["db.example:6379"]},
     {"backup.destination": "ftp://bucket"},
     {"backup.destination": "/tmp"},
+    {"backup.subjectKeys": "s3://keys"},
+    {"backup.destination": "s3://bucket", "backup.subjectKeys": "/tmp"},
+    {"settings.log.level": "loud"},
+    {"settings.metrics.history": "maybe"},
+    {"settings.workers": "many"},
+    {"settings.raft.tick": 20},
+    {"settings.limits.log.max": "1 gallon"},
+    {"settings.limits.memory.total": "8GiB"},
     {"settings.raft.tik": "20ms"},
     {"settings.listen.redis": "0.0.0.0:1"},
     {"service.extraPorts": [{"name": "shop", "port": 8500}]},
@@ -173,6 +183,25 @@ def settings(report: Report) -> None:
     report.equal("the Consul and DNS ports are on", listeners, ["0.0.0.0:8500", "0.0.0.0:8600"])
 
 
+def valid_settings(report: Report) -> None:
+    defaults = dict(leaves(json.loads(polder("config", "print-default", "--json").stdout)["settings"]))
+    spellings = {
+        "log.level": "Warning",
+        "metrics.history": "off",
+        "namespaces.default.maxmemory_policy": "ALLKEYS_LRU",
+        "limits.worker_queue": "10_000",
+        "limits.log.max": "1.5 gb",
+        "limits.memory.total": 1 << 29,
+        "timeouts.drain": "1m 30sec",
+    }
+    checked = polder("config", "check", *(f"--set={name}={value}" for name, value in spellings.items()))
+    report.check("Polder accepts other spellings", checked.returncode == 0, checked.stderr)
+    for what, chosen in (("every default", defaults), ("those spellings", spellings)):
+        values = {f"settings.{name}": value for name, value in chosen.items() if not re.fullmatch(RESERVED, name)}
+        done = template(HELM_4, values)
+        report.check(f"the chart accepts {what}", done.returncode == 0, done.stderr)
+
+
 def document(manifest: str, kind: str, name: str) -> str:
     """The text of one object; empty if there is none."""
     found = (
@@ -198,6 +227,38 @@ def discovery(report: Report) -> None:
     report.check("without sources, nobody is admitted to DNS", "8379" in policy and "8600" not in policy, policy)
     off = template(HELM_4, {"discovery.enabled": False}).stdout
     report.check("discovery can be turned off", "6379" in off and not re.search(r"\b8[56]00\b", off))
+
+
+def pods(report: Report, version: str) -> None:
+    def having(text: str, values: dict[str, Any]) -> list[str]:
+        done = template(version, values)
+        assert done.returncode == 0, done.stderr
+        objects = {
+            "node": ("StatefulSet", "db-polder"),
+            "gateway": ("Deployment", "db-polder-gateway"),
+            "controller": ("Deployment", "db-polder-controller"),
+        }
+        return [pod for pod, named in objects.items() if text in document(done.stdout, *named)]
+
+    large = {
+        "nodes.resources.limits.memory": "12Gi",
+        "settings.limits": {"memory": {"total": "8GiB"}, "max_clients": 99},
+    }
+    unlimited = large | {"gateways.resources.limits.memory": None}
+    oidc = {"zones.enabled": False, "settings.oidc.2.token_file": "/var/run/secrets/kubernetes.io/serviceaccount/token"}
+    for what, text, values, expected in (
+        ("the memory budget", "limits.memory.total=8GiB", large, ["node"]),
+        ("other limits", "limits.max_clients=99", large, ["node", "gateway"]),
+        ("the budget, if gateways have no limit", "limits.memory.total=8GiB", unlimited, ["node", "gateway"]),
+        ("a token for OIDC", "automountServiceAccountToken: true", oidc, ["node", "gateway"]),
+        ("no token otherwise", "automountServiceAccountToken: false", {"zones.enabled": False}, ["node", "gateway"]),
+        ("podLabels", "team: db", EVERYTHING, ["node", "gateway"]),
+        ("controller.podLabels", "team: ops", EVERYTHING, ["controller"]),
+        ("controller.podAnnotations", "mesh: none", EVERYTHING, ["controller"]),
+    ):
+        report.equal(f"{version}: which pods get {what}", having(text, values), expected)
+    desired = document(template(version, EVERYTHING).stdout, "ConfigMap", "db-polder-controller")
+    report.check(f"{version}: the controller gets the subject keys", '"subjectKeys": "s3://keys/a"' in desired, desired)
 
 
 def copy_of_chart(folder: Path) -> Path:
@@ -253,10 +314,12 @@ def body(report: Report) -> None:
     for version in (HELM_3, HELM_4):
         rendering(report, version)
         wrong_values(report, version)
+        pods(report, version)
         as_dependency(report, version)
         reused_values(report, version)
     finalizing(report)
     settings(report)
+    valid_settings(report)
     discovery(report)
     platforms(report)
     rules = [path.read_text() for path in (CHART / "files/alerts.yml", ROOT / "deploy/prometheus/alerts.yml")]

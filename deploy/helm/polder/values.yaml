@@ -39,6 +39,7 @@ upgrade:
   readyTimeout: 10m
 
 # Settings of nodes and gateways (docs/reference/settings.md), such as `log: {level: debug}`. Pass secrets in extraEnv.
+# Gateways with a memory limit do not get limits.memory, and derive their budget from that limit.
 settings: {}
 
 # One volume for each node. Kubernetes does not let these values change after the installation.
@@ -98,6 +99,8 @@ controller:
   resources:
     requests: {cpu: 20m, memory: 64Mi}
     limits: {memory: 128Mi}
+  podLabels: {}
+  podAnnotations: {}
   nodeSelector: {}
   tolerations: []
   affinity: {}
@@ -129,6 +132,8 @@ backup:
   keep: 7d
   # By default, all.
   namespaces: []
+  # A place like destination, but apart from it, for the subject keys (docs/secure/privacy.md). By default, the one that was named last.
+  subjectKeys: ""
   # A Secret whose keys become environment variables, such as AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
   existingSecret: ""
   # A ReadWriteMany claim that is mounted at /var/backups/polder.

@@ -16,7 +16,7 @@ const NAME_LEN_MAX: usize = 64;
 const BARE_SIZE_MIN: u64 = 1 << 20;
 
 /// Other programs' words for a choice, and Polder's. Each applies to the settings that have that choice.
-const SYNONYMS: &[(&str, &str)] = &[
+pub(super) const SYNONYMS: &[(&str, &str)] = &[
     ("err", "error"),
     ("warning", "warn"),
     ("notice", "info"),

@@ -59,6 +59,8 @@ controller:
   resources:
     requests: {cpu: 20m, memory: 64Mi}
     limits: {memory: 128Mi}
+  podLabels: {}
+  podAnnotations: {}
   nodeSelector: {}
   tolerations: []
   affinity: {}
@@ -77,6 +79,7 @@ backup:
   fullEvery: 1d
   keep: 7d
   namespaces: []
+  subjectKeys: ""
   existingSecret: ""
   existingClaim: ""
 service:

@@ -29,10 +29,16 @@
 {{- if and .tls.issuerRef (not (and (eq .tls.source "certManager") .tls.issuerRef.name)) -}}
   {{- fail "tls.issuerRef: it needs a name, and tls.source must be certManager" -}}
 {{- end -}}
-{{- if and (hasPrefix "/" .backup.destination) (not .extraVolumeMounts) -}}
-  {{- if not (and .backup.existingClaim (hasPrefix "/var/backups/polder" .backup.destination)) -}}
-    {{- fail "backup.destination: all nodes must share a folder; set backup.existingClaim, and name a folder in /var/backups/polder" -}}
+{{- range $key := list "destination" "subjectKeys" -}}
+  {{- $place := get $.Values.backup $key -}}
+  {{- if and (hasPrefix "/" $place) (not $.Values.extraVolumeMounts) -}}
+    {{- if not (and $.Values.backup.existingClaim (hasPrefix "/var/backups/polder" $place)) -}}
+      {{- fail (printf "backup.%s: all nodes must share a folder; set backup.existingClaim, and name a folder in /var/backups/polder" $key) -}}
+    {{- end -}}
   {{- end -}}
+{{- end -}}
+{{- if and .backup.subjectKeys (not .backup.destination) -}}
+  {{- fail "backup.subjectKeys: it needs backup.destination" -}}
 {{- end -}}
 {{- if and .encryption.existingSecret (dig "encryption" "key" "" .settings) -}}
   {{- fail "encryption.existingSecret: settings.encryption.key names another master key" -}}
@@ -49,5 +55,23 @@
     {{- fail (printf "%s: it must be longer than 0" $key) -}}
   {{- end -}}
 {{- end -}}
+{{- end -}}
+{{- end -}}
+
+{{/* Fails for a value that the pods would refuse for its form, or be killed for. Takes (list ROOT NAME TEXT). */}}
+{{- define "polder.checkSetting" -}}
+{{- $ := first . -}}
+{{- $name := index . 1 -}}
+{{- $text := last . | trim | trimAll "\"'" | trim -}}
+{{- range $line := $.Files.Lines "files/setting-patterns.txt" -}}
+  {{- if hasPrefix (print $name " ") $line -}}
+    {{- if not (regexMatch (printf "^(%s)$" (splitList " " $line | last)) (lower $text)) -}}
+      {{- fail (printf "settings.%s: %q is not a value of this setting; see docs/reference/settings.md" $name $text) -}}
+    {{- end -}}
+  {{- end -}}
+{{- end -}}
+{{- $limit := include "polder.memoryLimit" $.Values.nodes -}}
+{{- if and $limit (hasPrefix "limits.memory." $name) (gt (include "polder.bytes" $text | int64) (int64 $limit)) -}}
+  {{- fail (printf "settings.%s: %s is above nodes.resources.limits.memory, which is %v" $name $text $.Values.nodes.resources.limits.memory) -}}
 {{- end -}}
 {{- end -}}

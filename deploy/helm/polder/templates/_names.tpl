@@ -81,3 +81,17 @@ ports:
 {{- define "polder.seconds" -}}
 {{- mul (regexFind "^[0-9]+" . | atoi) (get (dict "s" 1 "m" 60 "h" 3600 "d" 86400) (regexFind "[a-z]$" .)) -}}
 {{- end -}}
+
+{{/* A size such as 512Mi or 1.5GB, in bytes; empty for anything else. */}}
+{{- define "polder.bytes" -}}
+{{- $text := ternary . (toJson .) (kindIs "string" .) | lower | nospace | replace "_" "" -}}
+{{- if regexMatch "^[0-9.]+([kmgt]i?)?b?$" $text -}}
+{{- $units := dict "" 1 "k" 1e3 "m" 1e6 "g" 1e9 "t" 1e12 "ki" 1024 "mi" 1048576 "gi" 1073741824 "ti" 1099511627776 -}}
+{{- mulf (regexFind "^[0-9.]+" $text) (get $units (regexFind "[kmgt]i?" $text)) | int64 -}}
+{{- end -}}
+{{- end -}}
+
+{{/* The memory limit in bytes; empty without one. Takes the values of nodes or gateways. */}}
+{{- define "polder.memoryLimit" -}}
+{{- with .resources.limits }}{{ include "polder.bytes" .memory }}{{ end -}}
+{{- end -}}

@@ -39,26 +39,30 @@ securityContext:
 - --domain={{ .Values.clusterDomain }}
 {{- end -}}
 
-{{/* One --set for each leaf of a tree of settings. Takes (list KNOWN_NAMES PREFIX TREE). */}}
+{{/* One --set for each leaf of a tree of settings. Takes (list ROOT PREFIX TREE). */}}
 {{- define "polder.settings" -}}
-{{- $known := index . 0 -}}
+{{- $ := index . 0 -}}
+{{- $known := $.Files.Lines "files/settings.txt" -}}
 {{- $prefix := index . 1 -}}
 {{- range $key, $value := index . 2 -}}
 {{- $name := print $prefix $key -}}
 {{- if kindIs "map" $value -}}
-{{- include "polder.settings" (list $known (print $name ".") $value) -}}
+{{- include "polder.settings" (list $ (print $name ".") $value) -}}
 {{- else if not (has $name $known) -}}
 {{- fail (printf "settings.%s: there is no such setting, or the chart sets it; files/settings.txt lists those that can be set" $name) -}}
 {{- else if not (kindIs "invalid" $value) -}}
 {{- $text := toJson $value -}}
 {{- if kindIs "string" $value }}{{ $text = $value }}{{ else if kindIs "slice" $value }}{{ $text = join "," $value }}{{ end }}
+{{- include "polder.checkSetting" (list $ $name $text) }}
 - {{ printf "--set=%s=%s" $name $text | replace "$" "$$" | toJson }}
 {{- end -}}
 {{- end -}}
 {{- end -}}
 
-{{/* Settings are arguments, not a ConfigMap, so that a pod on the previous revision also has the previous settings. */}}
+{{/* Settings are arguments, not a ConfigMap, so that a pod on the previous revision also has the previous settings. Takes (list ROOT SETTINGS). */}}
 {{- define "polder.serverArgs" -}}
+{{- $settings := last . -}}
+{{- with first . -}}
 {{- include "polder.releaseArgs" . }}
 - --set=cluster={{ include "polder.name" . }}
 {{- $host := ternary "[::]" "0.0.0.0" (eq .Values.listenAddress "::") }}
@@ -77,7 +81,26 @@ securityContext:
 {{- if .Values.encryption.existingSecret }}
 - --set=encryption.key=/etc/polder/encryption/master.key
 {{- end }}
-{{- include "polder.settings" (list (.Files.Lines "files/settings.txt") "" .Values.settings) }}
+{{- include "polder.settings" (list . "" $settings) }}
+{{- end -}}
+{{- end -}}
+
+{{/* The gateways' settings, as JSON. The nodes' memory settings need not fit a gateway's own limit. */}}
+{{- define "polder.gatewaySettings" -}}
+{{- $settings := deepCopy .Values.settings -}}
+{{- if include "polder.memoryLimit" .Values.gateways -}}
+  {{- if kindIs "map" $settings.limits }}{{ $_ := unset $settings.limits "memory" }}{{ end -}}
+  {{- range $key := keys $settings -}}
+    {{- if hasPrefix "limits.memory" $key }}{{ $_ := unset $settings $key }}{{ end -}}
+  {{- end -}}
+{{- end -}}
+{{- toJson $settings -}}
+{{- end -}}
+
+{{/* Whether anything names a file of the service account, as oidc.token_file does for Kubernetes' issuer. Takes (list ROOT VALUES). */}}
+{{- define "polder.namesServiceAccount" -}}
+{{- $values := (first .).Values -}}
+{{ list $values.settings $values.extraEnv (last .).extraArgs | toJson | contains "/run/secrets/kubernetes.io/serviceaccount" }}
 {{- end -}}
 
 {{/* The probes of a node or a gateway. One namespace's outage must not take every pod out of the Services. */}}
@@ -183,8 +206,9 @@ volumes:
 {{/* Takes (list ROOT COMPONENT). The labels hold no version, so that a new chart alone restarts no pod. */}}
 {{- define "polder.podMetadata" -}}
 {{- $ := first . -}}
-labels: {{- merge (include "polder.selector" . | fromYaml) $.Values.podLabels | toYaml | nindent 2 }}
-{{- with $.Values.podAnnotations }}
+{{- $own := ternary $.Values.controller $.Values (eq (last .) "controller") -}}
+labels: {{- merge (include "polder.selector" . | fromYaml) $own.podLabels | toYaml | nindent 2 }}
+{{- with $own.podAnnotations }}
 annotations: {{- toYaml . | nindent 2 }}
 {{- end }}
 {{- end -}}

@@ -34,6 +34,9 @@
   "keepSeconds" (include "polder.seconds" $values.backup.keep | atoi)
   "namespaces" $values.backup.namespaces
 ) }}
+{{- with $values.backup.subjectKeys }}
+{{- $_ := set $desired.backup "subjectKeys" . }}
+{{- end }}
 {{- end }}
 apiVersion: v1
 kind: ConfigMap
@@ -54,8 +57,7 @@ spec:
   selector:
     matchLabels: {{- include "polder.selector" (list . "controller") | nindent 6 }}
   template:
-    metadata:
-      labels: {{- include "polder.selector" (list . "controller") | nindent 8 }}
+    metadata: {{- include "polder.podMetadata" (list . "controller") | nindent 6 }}
     spec:
       {{- include "polder.podSpec" (list . $values.controller) | nindent 6 }}
       serviceAccountName: {{ include "polder.name" . }}-controller

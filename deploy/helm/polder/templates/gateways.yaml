@@ -23,7 +23,7 @@ spec:
     metadata: {{- include "polder.podMetadata" (list . "gateway") | nindent 6 }}
     spec:
       {{- include "polder.podSpec" (list . $gateways) | nindent 6 }}
-      automountServiceAccountToken: false
+      automountServiceAccountToken: {{ include "polder.namesServiceAccount" (list . $gateways) }}
       containers:
         - name: polder
           image: {{ ternary (include "polder.image" .) (printf "%s:%s" .Values.image.repository $gateways.imageTag) (empty $gateways.imageTag) | quote }}
@@ -34,7 +34,7 @@ spec:
             {{- if $isNamed }}
             - --set=advertise_host=$(POD_NAME).{{ include "polder.name" . }}-gateways.{{ include "polder.zone" . }}
             {{- end }}
-            {{- include "polder.serverArgs" . | nindent 12 }}
+            {{- include "polder.serverArgs" (list . (include "polder.gatewaySettings" . | fromJson)) | nindent 12 }}
             {{- range $gateways.extraArgs }}
             - {{ quote . }}
             {{- end }}

@@ -3,7 +3,7 @@
 metadata: {{- include "polder.podMetadata" (list . "node") | nindent 2 }}
 spec:
   {{- include "polder.podSpec" (list . .Values.nodes) | nindent 2 }}
-  automountServiceAccountToken: {{ .Values.zones.enabled }}
+  automountServiceAccountToken: {{ or .Values.zones.enabled (include "polder.namesServiceAccount" (list . .Values.nodes)) }}
   {{- if not .Values.nodes.affinity }}
   {{- $term := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" (dict "matchLabels" (include "polder.selector" (list . "node") | fromYaml)) }}
   affinity:
@@ -28,7 +28,7 @@ spec:
         - --zone-label={{ .Values.zones.zoneLabel }}
         - --region-label={{ .Values.zones.regionLabel }}
         {{- end }}
-        {{- include "polder.serverArgs" . | nindent 8 }}
+        {{- include "polder.serverArgs" (list . .Values.settings) | nindent 8 }}
         {{- range .Values.nodes.extraArgs }}
         - {{ quote . }}
         {{- end }}

@@ -1,5 +1,6 @@
 //! Configurations as files, and what is said about them.
 
+mod chart;
 mod discovery;
 mod inherited;
 mod roles;
