@@ -24,6 +24,8 @@ pub enum Need {
     Namespaces,
     /// libfaketime and its wrapper.
     Faketime,
+    /// `mkfs.xfs`.
+    Xfs,
     /// strace, which injects errors into system calls.
     Strace,
     /// nftables, libfaketime and libfiu.
@@ -230,6 +232,7 @@ fn provide(need: Need, profile: Profile) -> Outcome {
         | Need::HaProxy
         | Need::Dig
         | Need::Faketime
+        | Need::Xfs
         | Need::Strace
         | Need::Valgrind
         | Need::Etcd

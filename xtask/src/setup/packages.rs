@@ -26,6 +26,7 @@ fn packages_of(need: Need) -> &'static [Package] {
         ],
         Need::OpenSsl => &[("openssl", "openssl")],
         Need::Faketime => &[("faketime", "faketime")],
+        Need::Xfs => &[("xfsprogs", "/usr/sbin/mkfs.xfs")],
         Need::Strace => &[("strace", "strace")],
         Need::Dig => &[("bind9-dnsutils", "dig")],
         Need::HaProxy => &[("haproxy", "/usr/sbin/haproxy")],

@@ -284,6 +284,7 @@ pub const PARTS: &[Part] = &[
         "a node that is cut off marks no healthy instance as down"),
     long("partial-faults", Cases("test_partial_faults.py"), &[Root, Namespaces, FaultTools, Binary],
         "lost large packets, one-way loss, flapping, no inodes and a read-only disk are named"),
+    long("xfs", Cases("test_xfs.py"), &[Root, Xfs, Binary], "finished tables take no more than their size on XFS"),
     long("lost-dns", Cases("test_lost_dns.py"), &[Root, Namespaces, Binary], "nodes restart and find their peers while no name resolves"),
     long("links", Py("links"), &[Namespaces, FaultTools, Binary], "peer links heal when an address drops all packets"),
     long("connections", Py("bad_input idle"), &[Binary], "10,000 idle connections"),

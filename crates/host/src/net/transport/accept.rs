@@ -1,9 +1,9 @@
 //! From an accepted socket to a stream, on a port that speaks TLS.
 
 use super::refusals::{Reason, answer_plain_text, linger};
-use crate::net::{Stream, probe};
 use super::{PEER_HANDSHAKES_MAX, Secure};
 use crate::net::pending::Slot;
+use crate::net::{Stream, probe};
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
