@@ -1,4 +1,4 @@
-"""Faults at boot that pass, and a data directory that was made on a larger machine."""
+"""Faults at boot that pass, a data directory that was made on a larger machine, and metrics after a start."""
 
 import re
 import subprocess
@@ -8,7 +8,7 @@ from .harness import proc
 from .harness.clocks import DAY, SecureSteppedNodes
 from .harness.cluster import BINARY, ROOT
 from .harness.nodes import Nodes
-from .harness.resp import ask
+from .harness.resp import Connection, ask
 
 ONE_SHARD = {"namespaces.cluster.shards": 1}
 
@@ -54,3 +54,15 @@ def test_a_directory_keeps_its_workers_and_the_budget_bounds_their_pools():
             sum(bool(re.fullmatch(rf"{kind}-\d+\n", name)) for name in threads) for kind in ("state", "script", "walk")
         ]
         assert counts == [12, 8, 8]
+
+
+def test_a_stuck_queue_stays_in_the_metrics_after_a_restart():
+    with Nodes(ONE_SHARD, nodes=1).start() as system:
+        with Connection(system.nodes[0].redis) as client:
+            client.pipeline([("SET", f"other:{n}", "v") for n in range(5000)])
+            client.pipeline([("XADD", f"no-group:{n}", "*", "f", "v") for n in range(600)])
+            client.pipeline([("XADD", "jobs", "*", "f", "v")] * 3 + [("XGROUP", "CREATE", "jobs", "workers", 0)])
+        assert system.stop() == 0
+        system.start()
+        lag = rb'polder_stream_group_lag\{.*stream="jobs".*\} 3\n'
+        proc.wait_for("the group's lag", lambda: re.search(lag, system.get(0, "/metrics")[1]))

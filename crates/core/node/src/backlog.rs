@@ -1,10 +1,10 @@
 //! Tracks the streams that a replica has written, so that consumer-group backlogs can be reported without scanning all keys. Every
-//! replica records them as it applies, so the next leader knows them too.
+//! replica records them as it applies, so the next leader knows them too. Those from before the replica was opened are found by one search.
 
 use crate::shared::ShardHandle;
 use bytes::Bytes;
 use parking_lot::Mutex;
-use state::{Backlog, backlogs, stream_written};
+use state::{Backlog, backlogs, find_streams, stream_written};
 use std::collections::BTreeSet;
 use stdx::WallMs;
 use storage::Batch;
@@ -16,33 +16,48 @@ const KEY_BYTES_MAX: usize = 256;
 /// The most consumer groups that are examined per stream.
 const GROUPS_MAX: usize = 64;
 
-/// The record keys of streams written since the replica was opened. While the table is full, further streams are not tracked.
-#[derive(Debug, Default)]
-pub struct Streams(Mutex<BTreeSet<Bytes>>);
+/// The record keys of a replica's streams. While the table is full, further streams are not tracked.
+#[derive(Debug)]
+pub struct Streams {
+    known: Mutex<BTreeSet<Bytes>>,
+    /// Where the search continues; `None` once it has ended.
+    cursor: Mutex<Option<Bytes>>,
+}
+
+impl Default for Streams {
+    fn default() -> Streams {
+        Streams { known: Mutex::default(), cursor: Mutex::new(Some(Bytes::new())) }
+    }
+}
 
 impl Streams {
     /// Notes the streams that applied batches have written.
     pub fn note(&self, batches: &[Batch]) {
         let written = batches.iter().flat_map(|batch| &batch.ops).filter_map(stream_written);
-        for key in written.filter(|key| key.len() <= KEY_BYTES_MAX) {
-            let mut known = self.0.lock();
-            if known.len() < STREAMS_MAX && !known.contains(key) {
-                // Copied, because the key is a slice of its log entry.
-                known.insert(Bytes::copy_from_slice(key));
-            }
+        written.for_each(|key| _ = self.add(key));
+    }
+
+    /// Returns `false` if the table is full.
+    fn add(&self, key: &[u8]) -> bool {
+        let mut known = self.known.lock();
+        let has_space = known.len() < STREAMS_MAX;
+        if has_space && key.len() <= KEY_BYTES_MAX && !known.contains(key) {
+            // Copied, because the key is a slice of its log entry.
+            known.insert(Bytes::copy_from_slice(key));
         }
+        has_space
     }
 
     /// Collects the backlogs that `look` reports for each stream. Drops streams without groups and, if the table is full, streams without
     /// a backlog. The next write adds them again.
     fn look(&self, mut look: impl FnMut(&Bytes) -> Vec<Backlog>) -> Vec<Backlog> {
-        let known = self.0.lock().clone();
+        let known = self.known.lock().clone();
         let is_full = known.len() >= STREAMS_MAX;
         let mut all = Vec::new();
         for key in known {
             let found = look(&key);
             if found.iter().all(|group| is_full && group.lag == Some(0)) {
-                self.0.lock().remove(&key);
+                self.known.lock().remove(&key);
             }
             all.extend(found);
         }
@@ -51,6 +66,19 @@ impl Streams {
 }
 
 impl ShardHandle {
+    /// Searches one more page of keys for streams. Returns whether the search can go on at once. May block on the disk.
+    pub fn search_streams(&self) -> bool {
+        let Some(local) = self.local.as_ref().filter(|_| self.layout.is_redis() && !self.is_quarantined()) else {
+            return false;
+        };
+        let mut cursor = local.streams.cursor.lock();
+        let Some(from) = cursor.clone() else { return false };
+        // The worker meets a read error too.
+        let Ok(next) = find_streams(&local.replica.read(), &from, |key| local.streams.add(key)) else { return false };
+        *cursor = next;
+        cursor.as_ref().is_some_and(|next| *next != from)
+    }
+
     /// The consumer-group backlogs of the tracked streams, read from the local replica.
     #[must_use]
     pub fn backlogs(&self, wall: WallMs) -> Vec<Backlog> {

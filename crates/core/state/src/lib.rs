@@ -91,7 +91,7 @@ pub use proposal::{Evaluated, LeaderContext, ProposalBuilder, Transaction};
 pub use read::{declares_no_writes, evaluate_read, possible_misses, prefetch, serves};
 pub use scripting::{NO_SCRIPT, ScriptLimits, ScriptServer, Scripts};
 pub use stats::{DataStats, DatabaseStats, ExpiryCount, KeyCounters};
-pub use streams::{Backlog, backlogs, stream_written};
+pub use streams::{Backlog, backlogs, find_streams, stream_written};
 pub use sweep::{Collected, Deadline, Expired};
 pub use wait::{Content, Wait};
 pub use watches::{ForeignWatches, Outcome as WatchOutcome, TooManyWatched, Watches};

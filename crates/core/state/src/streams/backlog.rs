@@ -9,8 +9,9 @@ use crate::records::{Kind, Type};
 use crate::reply::Outcome;
 use crate::sweep::living;
 use bytes::Bytes;
+use std::ops::ControlFlow;
 use stdx::Rng;
-use storage::{Op, View};
+use storage::{EngineError, Op, View};
 
 /// The backlog of one consumer group.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -30,14 +31,42 @@ pub struct Backlog {
 /// The key that `op` writes, if it is a stream's META record. XADD and XTRIM write that record; reading does not.
 #[must_use]
 pub fn stream_written(op: &Op) -> Option<&Bytes> {
-    /// The type bits of a record's first byte.
-    const TYPE: u8 = 0x0f;
     match op {
-        Op::Put(key, value) if key.first() == Some(&(Kind::Meta as u8)) => {
-            value.first().filter(|tag| **tag & TYPE == Type::Stream as u8).map(|_| key)
-        }
+        Op::Put(key, value) if key.first() == Some(&(Kind::Meta as u8)) && is_stream(value) => Some(key),
         _ => None,
     }
+}
+
+#[inline]
+fn is_stream(record: &[u8]) -> bool {
+    /// The type bits of a record's first byte.
+    const TYPE: u8 = 0x0f;
+    record.first().is_some_and(|tag| tag & TYPE == Type::Stream as u8)
+}
+
+/// Offers `take` the META keys of the streams in one page of keys, from a cursor that is empty at first. Returns the next cursor, which
+/// is the key that `take` has declined, if any; `None` after the last key.
+///
+/// # Errors
+/// When the engine cannot read.
+pub fn find_streams(
+    view: &dyn View,
+    cursor: &[u8],
+    mut take: impl FnMut(&[u8]) -> bool,
+) -> Result<Option<Bytes>, EngineError> {
+    const PAGE_RECORDS: usize = 1_000;
+    const PAGE_BYTES: usize = 1 << 20;
+    let (first, end) = ([Kind::Meta as u8], [Kind::Meta as u8 + 1]);
+    let (mut records, mut bytes, mut next) = (0, 0, None);
+    view.scan(cursor.max(&first), &end, &mut |key, value| {
+        if records == PAGE_RECORDS || bytes >= PAGE_BYTES || (is_stream(value) && !take(key)) {
+            next = Some(Bytes::copy_from_slice(key));
+            return ControlFlow::Break(());
+        }
+        (records, bytes) = (records + 1, bytes + value.len());
+        ControlFlow::Continue(())
+    })?;
+    Ok(next)
 }
 
 /// The backlogs of the first `max` groups, by name, of the stream with this META key. Empty if the stream is gone or

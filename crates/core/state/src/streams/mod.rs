@@ -30,7 +30,7 @@ use crate::dispatch::{Row, reads, writes};
 use crate::records::{Name, Part, Record};
 use crate::reply::Outcome;
 
-pub use backlog::{Backlog, backlogs, stream_written};
+pub use backlog::{Backlog, backlogs, find_streams, stream_written};
 pub(crate) use export::{ambiguous_length, export, may_have_ambiguous_length};
 pub(crate) use groups::ROWS as GROUP_ROWS;
 pub use id::Id;

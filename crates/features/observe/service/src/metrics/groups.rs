@@ -1,10 +1,12 @@
 //! Backlogs of consumer groups. The number of series is bounded: those furthest behind are shown.
 
-use host::{Node, clock};
+use host::{Node, clock, tasks};
 use node::Backlog;
 use sha2::{Digest as _, Sha256};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
 use telemetry::Registry;
 
 /// Groups that are shown, of all shards that this node leads.
@@ -13,21 +15,30 @@ const GROUPS_MAX: usize = 200;
 const NAME_CHARS_MAX: usize = 128;
 /// Bytes of that digest: enough that nobody finds two names with the same one.
 const DIGEST_BYTES: usize = 16;
+/// How long one scrape searches for the streams that were written before the node started.
+const SEARCH_TIME: Duration = Duration::from_millis(50);
 
-/// Adds the backlogs of the shards that this node leads.
-pub(super) fn collect(node: &Node, metrics: &mut Registry) {
-    let (table, wall) = (node.shared.table(), clock::wall());
-    let mut all: Vec<(&str, Backlog)> = Vec::new();
+/// The backlogs of the shards that this node leads, each with its namespace. Blocks on the disk.
+fn read(node: &Node) -> Vec<(String, Backlog)> {
+    let (table, wall, search_until) = (node.shared.table(), clock::wall(), clock::now() + SEARCH_TIME);
+    let mut all = Vec::new();
     for shard in table.serving().filter(|shard| shard.leader() == Some(node.id)) {
+        while clock::now() < search_until && shard.search_streams() {}
         let namespace = table.map.namespaces.get(&shard.namespace).map_or("", |n| n.name.as_str());
         let shown =
             |backlog: Backlog| Backlog { stream: node.gateway.audit.key_name(namespace, &backlog.stream), ..backlog };
-        all.extend(shard.backlogs(wall).into_iter().map(|backlog| (namespace, shown(backlog))));
+        all.extend(shard.backlogs(wall).into_iter().map(|backlog| (namespace.to_owned(), shown(backlog))));
     }
+    all
+}
+
+pub(super) async fn collect(node: &Arc<Node>, metrics: &mut Registry) {
+    let node = node.clone();
+    let mut all = tasks::blocking(move || read(&node)).await;
     all.sort_by_key(|(_, backlog)| Reverse((backlog.lag, backlog.pending)));
     all.truncate(GROUPS_MAX);
     // While a slot moves, two shards may report the same group. The larger backlog comes last, and wins.
-    let series: BTreeMap<_, Backlog> = all.into_iter().rev().map(|(n, b)| (labels(n, &b), b)).collect();
+    let series: BTreeMap<_, Backlog> = all.into_iter().rev().map(|(n, b)| (labels(&n, &b), b)).collect();
     let mut gauges = |name, help, value: fn(&Backlog) -> Option<u64>| {
         let mut family = metrics.gauges(name, help);
         for (labels, backlog) in &series {

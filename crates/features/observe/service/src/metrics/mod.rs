@@ -27,7 +27,6 @@ const COLLECTORS: &[fn(&Node, &mut Registry)] = &[
     replication::collect,
     storage::collect,
     health::collect,
-    groups::collect,
     tls::collect,
     transactions::collect,
     |node, metrics| node.tracer.collect(metrics),
@@ -41,6 +40,7 @@ impl Collector for Observer {
             COLLECTORS.iter().for_each(|collect| collect(node, metrics));
             memory(node, &self.history, metrics);
             storage::namespace_sizes(node, metrics).await;
+            groups::collect(node, metrics).await;
             machine::collect(node, metrics).await;
         })
     }
