@@ -107,10 +107,17 @@ fn main() -> Result<()> {
 fn find_source(out: &Path) -> Result<PathBuf> {
     let (probe, package) = (out.join("probe"), PathBuf::from(env::var("CARGO_MANIFEST_DIR")?));
     fs::create_dir_all(&probe)?;
-    let manifest = "[workspace]\n[package]\nname = 'probe'\nedition = '2024'\n[lib]\npath = 'lib.rs'\n[dependencies]\nlua-src = '*'\n";
+    let manifest = "[workspace]\n[package]\nname = 'probe'\nedition = '2024'\n[lib]\npath = 'lib.rs'\n[dependencies]\nlua-src = '551'\n";
     fs::write(probe.join("Cargo.toml"), manifest)?;
-    // With the workspace's versions, everything that Cargo reads is already downloaded.
     fs::write(probe.join("Cargo.lock"), fs::read(package.join("../../../Cargo.lock"))?)?;
+    ask_cargo(&probe).or_else(|_| {
+        // A build without `--locked` may have downloaded other versions. Offline, Cargo chooses among those that it has.
+        fs::remove_file(probe.join("Cargo.lock"))?;
+        ask_cargo(&probe)
+    })
+}
+
+fn ask_cargo(probe: &Path) -> Result<PathBuf> {
     let output = Command::new(env::var("CARGO")?)
         .args(["metadata", "--offline", "--format-version", "1", "--filter-platform", &env::var("HOST")?])
         .arg("--manifest-path")
