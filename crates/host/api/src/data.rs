@@ -139,6 +139,9 @@ pub struct EtcdRange {
     /// Leaves the values out.
     #[serde(default)]
     pub keys_only: bool,
+    /// Adds `value_bytes` to each entry. The node reads the values for that, also with `keys_only`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub sizes: bool,
 }
 
 /// Some etcd keys, in order. A page of long keys or values ends before its limit.
@@ -159,6 +162,9 @@ pub struct EtcdEntry {
     pub key: Blob,
     /// Null with `keys_only`.
     pub value: Option<Blob>,
+    /// The length of the value. Only a request with `sizes` reports it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub value_bytes: Option<u64>,
     /// The revision that created it.
     pub create_revision: i64,
     /// The revision that last changed it.

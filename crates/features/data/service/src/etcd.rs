@@ -21,9 +21,13 @@ const PAGE_DEFAULT: u32 = 100;
 const KEY_BYTES: u32 = 256;
 /// The same for a key with its value.
 const ENTRY_BYTES: u32 = 1024;
+/// The same for a key whose value is measured, and not sent.
+const MEASURED_ENTRY_BYTES: u32 = 10 * 1024;
+/// No page reads more than the longest page of values.
+const PAGE_BYTES_MAX: u32 = ETCD_PAGE_MAX * ENTRY_BYTES;
 
 pub async fn range(data: &Data, caller: &Caller, head: &Request<()>, range: EtcdRange) -> Result<EtcdPage, Error> {
-    let EtcdRange { namespace, key, prefix, after, limit, keys_only } = range;
+    let EtcdRange { namespace, key, prefix, after, limit, keys_only, sizes } = range;
     let client = connect(data, caller, head, &namespace)?;
     let limit = limit.unwrap_or(PAGE_DEFAULT);
     if !(1..=ETCD_PAGE_MAX).contains(&limit) {
@@ -31,8 +35,13 @@ pub async fn range(data: &Data, caller: &Caller, head: &Request<()>, range: Etcd
     }
     let key = decode(key)?;
     let (key, range_end) = if prefix { span(&key, after.map(decode).transpose()?) } else { (key, Bytes::new()) };
-    let page_bytes = limit * if keys_only { KEY_BYTES } else { ENTRY_BYTES };
-    let request = RangeRequest { key, range_end, keys_only, ..RangeRequest::default() };
+    let entry_bytes = match (keys_only, sizes) {
+        (true, false) => KEY_BYTES,
+        (true, true) => MEASURED_ENTRY_BYTES,
+        (false, _) => ENTRY_BYTES,
+    };
+    let page_bytes = (limit * entry_bytes).min(PAGE_BYTES_MAX);
+    let request = RangeRequest { key, range_end, keys_only: keys_only && !sizes, ..RangeRequest::default() };
     let found = client.range(request, page_bytes).await.map_err(|status| failure(&status, false))?;
     let ttl_seconds = match found.kvs.first() {
         Some(only) if !prefix && only.lease != 0 => client.time_to_live(only.lease).await.ok().filter(|ttl| *ttl >= 0),
@@ -41,6 +50,7 @@ pub async fn range(data: &Data, caller: &Caller, head: &Request<()>, range: Etcd
     let entries = found.kvs.iter().take(limit as usize).map(|kv| EtcdEntry {
         key: encode(&kv.key),
         value: (!keys_only).then(|| encode(&kv.value)),
+        value_bytes: sizes.then_some(kv.value.len() as u64),
         create_revision: kv.create_revision,
         mod_revision: kv.mod_revision,
         version: kv.version,

@@ -88,7 +88,8 @@ fn namespaces(node: &Node, caller: &Caller, head: &Request<()>) -> DataNamespace
 fn redis_access(user: &User, namespace: &str) -> Option<bool> {
     let may = |command: &str, write| !user.key_patterns(namespace, command, write).is_empty();
     let writes = WRITE_COMMANDS.iter().any(|command| may(command, true));
-    (user.may_use(namespace) && (writes || may("get", false) || may("type", false))).then_some(writes)
+    let reads = ["get", "type", "scan"].iter().any(|command| may(command, false));
+    (user.may_use(namespace) && (writes || reads)).then_some(writes)
 }
 
 /// As [`redis_access`].
