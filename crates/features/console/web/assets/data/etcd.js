@@ -21,34 +21,8 @@ export function etcdStore(scope) {
   return {
     searchHint: "Prefix, such as /registry/",
     describe: async () => "etcd keys",
-    async list(query, after) {
-      /** @type {Api.EtcdPage} */
-      const page = await post("/data/etcd/range", {
-        namespace,
-        key: unescapeBytes(query),
-        prefix: true,
-        after,
-        limit: PAGE_SIZE,
-        keys_only: true,
-      });
-      const rows = page.entries.map(({ key, lease }) => ({ key, tag: false, note: lease ? "leased" : "" }));
-      return {
-        rows: /** @type {import("./store.js").ListedKey[]} */ (rows),
-        next: page.more ? page.entries.at(-1)?.key : undefined,
-      };
-    },
-    async measure(query, after) {
-      /** @type {Api.EtcdPage} */
-      const { entries, more } = await post("/data/etcd/range", {
-        namespace,
-        key: unescapeBytes(query),
-        prefix: true,
-        after,
-        limit: MEASURED_KEYS,
-      });
-      const rows = entries.map(({ key, value }) => ({ key, bytes: toBytes(key).length + toBytes(value ?? "").length }));
-      return { rows, next: more ? entries.at(-1)?.key : undefined };
-    },
+    list: (query, after) => list(namespace, query, after, PAGE_SIZE),
+    measure: (query, after) => list(namespace, query, after, MEASURED_KEYS),
     async open(key, changed) {
       /** @type {Api.EtcdPage} */
       const { entries } = await post("/data/etcd/range", { namespace, key });
@@ -68,6 +42,27 @@ export function etcdStore(scope) {
       return isCreated ? key.value() : undefined;
     },
   };
+}
+
+/**
+ * A page of the keys with a prefix. A size is that of the key and its value.
+ * @param {string} namespace
+ * @param {string} prefix
+ * @param {Api.Blob | undefined} after
+ * @param {number} limit
+ */
+async function list(namespace, prefix, after, limit) {
+  const range = { namespace, key: unescapeBytes(prefix), prefix: true, after, limit, keys_only: true, sizes: true };
+  /** @type {Api.EtcdPage} */
+  const { entries, more } = await post("/data/etcd/range", range);
+  /** @type {import("./store.js").ListedKey[]} */
+  const rows = entries.map(({ key, lease, value_bytes }) => ({
+    key,
+    bytes: typeof value_bytes === "number" ? toBytes(key).length + value_bytes : undefined,
+    tag: false,
+    note: lease ? "leased" : "",
+  }));
+  return { rows, next: more ? entries.at(-1)?.key : undefined };
 }
 
 /**

@@ -52,7 +52,9 @@ export function redisStore(scope) {
     list: (query, cursor) => list(redis, query, filter.value, cursor),
     async measure(query, cursor) {
       const { rows, next } = await redis.scan(["SCAN"], scanFilter(query, filter.value), cursor, MEASURED_KEYS);
-      return { rows: await sizesOf(redis, rows), next };
+      const sizes = await sizesOf(redis, rows);
+      const sized = rows.map((key, index) => ({ key, bytes: sizes[index] ?? undefined }));
+      return { rows: sized.filter((_, index) => sizes[index] !== null), next };
     },
     open: (key, changed) => open(redis, key, changed),
     create: () => create(redis),
@@ -63,20 +65,19 @@ export function redisStore(scope) {
 const scanFilter = (query, type) => [...matching(query), ...(type ? ["TYPE", type] : [])];
 
 /**
- * Leaves out the keys that were deleted since the scan.
+ * The bytes of each key: null if it was deleted since the scan, and undefined if the user may not ask. The node
+ * samples five elements of a collection, so a large key costs no more than a small one.
  * @param {Redis} redis
  * @param {Api.Blob[]} keys
- * @returns {Promise<import("./store.js").SizedKey[]>}
+ * @returns {Promise<(number | null | undefined)[]>}
  */
 async function sizesOf(redis, keys) {
   try {
     const sizes = await redis.pipeline(keys.map((key) => ["MEMORY", "USAGE", key]));
-    return sizes.flatMap((bytes, index) =>
-      bytes === null ? [] : { key: keys[index], bytes: isError(bytes) ? undefined : bytes },
-    );
+    return sizes.map((bytes) => (isError(bytes) ? undefined : bytes));
   } catch (error) {
     if (!(error instanceof ApiError) || error.code !== "body_too_large") throw error;
-    if (keys.length === 1) return [{ key: keys[0], bytes: undefined }];
+    if (keys.length === 1) return [undefined];
     const half = keys.length >> 1;
     return [...(await sizesOf(redis, keys.slice(0, half))), ...(await sizesOf(redis, keys.slice(half)))];
   }
@@ -96,18 +97,21 @@ async function list(redis, query, type, cursor) {
   const found = page.rows.filter((key) => !exact.some((other) => isSame(key, other)));
   found.sort((a, b) => escapeBytes(a).localeCompare(escapeBytes(b), "en", { numeric: true }));
   const keys = cursor ? found : [...exact, ...found];
-  const replies = await redis.pipeline(
-    keys.flatMap((key) => [
-      ["TYPE", key],
-      ["PTTL", key],
-    ]),
-  );
+  const questions = keys.flatMap((key) => [
+    ["TYPE", key],
+    ["PTTL", key],
+  ]);
+  const [replies, sizes] = await Promise.all([redis.pipeline(questions), sizesOf(redis, keys)]);
   const rows = keys.flatMap((key, index) => {
-    const [type, ttl] = [replies[2 * index], replies[2 * index + 1]];
-    if (isError(type)) return exact.includes(key) ? [] : { key, tag: typeTag("?"), note: "no access" };
+    const [type, ttl, bytes] = [replies[2 * index], replies[2 * index + 1], sizes[index] ?? undefined];
+    if (isError(type)) {
+      // Without its type, only the scan or a size proves that the key exists.
+      const exists = bytes !== undefined || !exact.includes(key) || page.rows.some((other) => isSame(key, other));
+      return exists ? { key, bytes, tag: typeTag("?"), note: "no access" } : [];
+    }
     return type.status === "none"
       ? []
-      : { key, tag: typeTag(type.status), note: ttl >= 0 ? duration(Number(ttl) / 1000) : "" };
+      : { key, bytes, tag: typeTag(type.status), note: ttl >= 0 ? `TTL ${duration(Number(ttl) / 1000)}` : "" };
   });
   return { rows, next: page.next };
 }

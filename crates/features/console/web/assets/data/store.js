@@ -6,7 +6,7 @@ import { askToDelete } from "../ui/dialog.js";
 import { ICONS, button, empty, mono } from "../ui/parts.js";
 
 /** @import { Child } from "../lib/dom.js" */
-/** @typedef {{ key: Api.Blob, tag: Child, note: string }} ListedKey */
+/** @typedef {SizedKey & { tag: Child, note: string }} ListedKey */
 /** @typedef {{ key: Api.Blob, bytes: number | undefined }} SizedKey The size is unknown if the user may not read it. */
 /** @typedef {(next: Api.Blob | undefined) => void} Changed Reloads the list and shows the key `next`. */
 /**

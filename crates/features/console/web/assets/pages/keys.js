@@ -7,6 +7,7 @@ import { chooseScope } from "../data/scope.js";
 import { messageOf } from "../lib/api.js";
 import { abbreviate, escapeBytes, isSame, unescapeBytes } from "../lib/bytes.js";
 import { h, replace, update } from "../lib/dom.js";
+import { size } from "../lib/format.js";
 import { remember } from "../lib/route.js";
 import { Pager } from "../ui/pager.js";
 import { ICONS, button, empty, iconButton, notice, segments } from "../ui/parts.js";
@@ -126,13 +127,11 @@ class Browser {
   #rows(keys, hasMore) {
     if (keys.length === 0)
       return hasMore ? empty("No match so far", "The next page searches further.") : empty("No keys");
-    const items = keys.map(({ key, tag, note }) =>
-      h(
-        "li",
-        "",
-        this.#keyButton(key, [tag, h("span", "mono name", abbreviate(key) || '""'), h("span", "detail", note)]),
-      ),
-    );
+    const items = keys.map(({ key, tag, note, bytes }) => {
+      const name = h("span", "mono name", abbreviate(key) || '""');
+      const weight = h("span", "detail size", bytes === undefined ? "–" : size(bytes));
+      return h("li", "", this.#keyButton(key, [tag, name, h("span", "detail nowrap", note), weight]));
+    });
     return h("ul", "", items);
   }
 
