@@ -696,6 +696,11 @@ declare namespace Api {
     pseudonym: string;
     reason: string;
   }
+  interface LinkStatus {
+    round_trip_us: number | null;
+    state: string;
+    to: number;
+  }
   interface LoadedPart {
     next_part: number;
   }
@@ -814,6 +819,14 @@ declare namespace Api {
     node: number;
     seconds_left: number | null;
   }
+  interface NodeReport {
+    cpu_percent: number;
+    disk_free_bytes: number | null;
+    disk_used_bytes: number | null;
+    links: LinkStatus[];
+    uptime_seconds: number;
+    version: string;
+  }
   interface NodeStats {
     node: number;
     replicas: ReplicaStats[];
@@ -831,6 +844,7 @@ declare namespace Api {
     redis: string;
     redis_cluster: string;
     region: string;
+    report?: NodeReport | null;
     role: string;
     state: string;
     zone: string;
@@ -912,6 +926,12 @@ declare namespace Api {
     namespace: string;
     pattern: string;
     since: string;
+  }
+  interface Problem {
+    cause: string;
+    nodes: number[];
+    remedy: string;
+    summary: string;
   }
   type PubSubScope = "site" | "all-sites";
   interface PublishRestore {
@@ -1326,6 +1346,7 @@ declare namespace Api {
     level: number;
     node: number;
     nodes: NodeStatus[];
+    problems?: Problem[];
     ready: boolean;
     shards: ShardStatus[];
     site_outages?: SiteOutage[];

@@ -1,9 +1,11 @@
 // One node: its state, addresses, metrics, replicas and events.
 
 import { eventTable } from "../cluster/events.js";
-import { loadOf, nodeTone } from "../cluster/health.js";
+import { faultNotice } from "../cluster/faults.js";
+import { faultsOf, loadOf, nodeTone } from "../cluster/health.js";
 import { nodeActions } from "../cluster/node-actions.js";
 import { historyPlots } from "../cluster/plots.js";
+import { cpuGauge, diskGauge, uptime } from "../cluster/resources.js";
 import { byShard, pollStats, usageColumns } from "../cluster/stats.js";
 import { post, sentence } from "../lib/api.js";
 import { h, update } from "../lib/dom.js";
@@ -72,7 +74,10 @@ function describe(node, status, stats) {
   const state = facts({
     State: badge(nodeTone(node), node.state),
     Role: node.role,
-    Version: report?.version ?? "–",
+    Version: node.report?.version ?? report?.version ?? "–",
+    Uptime: uptime(node),
+    CPU: cpuGauge(node),
+    Disk: diskGauge(node),
     Region: node.region || false,
     Zone: node.zone || false,
     Replicas: count(replicas),
@@ -88,6 +93,7 @@ function describe(node, status, stats) {
     Peers: address(node.peer),
   });
   return [
+    faultNotice(faultsOf(status, node.id)),
     node.evidence.map(({ why }) => notice(nodeTone(node), sentence(why))),
     node.link_error && notice("warn", sentence(`Node ${status.node} cannot connect to ${node.link_error}`)),
     report?.unready[0] && notice("warn", sentence(`It is not ready: ${report.unready[0]}`)),

@@ -49,24 +49,26 @@ export const page = {
  */
 function verdict(status, alerts) {
   const problems = problemsOf(status, alerts);
-  const tone = problems[0]?.tone ?? "good";
-  const title =
-    tone === "good"
-      ? "The cluster is healthy"
-      : tone === "bad"
-        ? "The cluster needs help now"
-        : "The cluster needs attention";
-  const items = problems.map(({ summary, remedy, page }) =>
-    h("li", "", h("a", { href: href(page) }, prose(summary)), " ", prose(remedy)),
+  const [first, ...rest] = problems;
+  const tone = problems.some(({ tone }) => tone === "bad") ? "bad" : (first?.tone ?? "good");
+  /** @param {import("../cluster/health.js").Problem} problem */
+  const linkTo = ({ link, summary }) => h("a", { href: link }, prose(summary));
+  // Only this is announced, because a summary may hold a figure that changes with each poll.
+  const urgency = h(
+    "span",
+    { class: "urgency", "aria-live": "polite" },
+    first && (tone === "bad" ? "The cluster needs help now" : "The cluster needs attention"),
   );
-  const detail = items.length
-    ? h("ul", "", items)
-    : h("p", "", "Every node is up, and every shard has a leader and all of its replicas.");
+  const head = h("div", "verdict-head", h("h2", "", first ? linkTo(first) : "The cluster is healthy"), urgency);
+  const detail = first
+    ? prose(first.remedy)
+    : "Every node is up, and every shard has a leader and all of its replicas.";
+  const items = rest.map((problem) => h("li", "", linkTo(problem), " ", prose(problem.remedy)));
   return h(
     "section",
     `verdict ${tone}`,
     icon(ICONS[tone]),
-    h("div", "", h("h2", { "aria-live": "polite" }, title), detail),
+    h("div", "", head, h("p", "", detail), items.length > 0 && h("ul", "", items)),
   );
 }
 
@@ -101,7 +103,12 @@ function tiles(status, history) {
     exposed > 0 && badge("warn", `${count(exposed)} under-replicated`),
     unavailable + absent + exposed === 0 && "all fully replicated",
   ];
-  const nodeNote = down ? badge("bad", `${down} down`) : "none down";
+  const impaired = status.nodes.filter((node) => nodeTone(node) === "warn").length;
+  const nodeNote = [
+    down > 0 && badge("bad", `${down} down`),
+    impaired > 0 && badge("warn", `${impaired} impaired`),
+    down + impaired === 0 && "none down",
+  ];
   return h(
     "div",
     "tiles",

@@ -150,6 +150,16 @@ export function bar(length, start = 0) {
 }
 
 /**
+ * A share in words, above its bar.
+ * @param {number} share From 0 to 1. More fills the bar.
+ * @param {Child} text
+ * @param {Child} [detail]
+ */
+export function shareBar(share, text, detail) {
+  return h("div", "share-bar", text, detail && [" ", h("span", "detail", detail)], bar(Math.min(share, 1)));
+}
+
+/**
  * Buttons of which one is pressed.
  * @param {string} label
  * @param {string[]} choices
