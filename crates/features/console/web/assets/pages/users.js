@@ -4,7 +4,7 @@ import { call, get, pathOf, post } from "../lib/api.js";
 import { visible } from "../lib/bytes.js";
 import { h } from "../lib/dom.js";
 import { time } from "../lib/format.js";
-import { may } from "../lib/session.js";
+import { may, session } from "../lib/session.js";
 import { ask, askToDelete, inform } from "../ui/dialog.js";
 import { checkField, checksField, durationField, listField, passwordField, textField } from "../ui/fields.js";
 import { ICONS, badge, button, card, iconButton, mono, stacked, tags } from "../ui/parts.js";
@@ -80,20 +80,47 @@ function userTable(roleNames, refresh) {
     text: (user) => `${user.name} ${user.roles.join(" ")}`,
     columns: [
       { title: "Name", sort: (user) => user.name, cell: (user) => visible(user.name) },
-      { title: "State", cell: (user) => (user.enabled ? badge("good", "enabled") : badge("plain", "disabled")) },
+      { title: "State", cell: userState },
       {
         title: "Roles and rules",
         kind: "wide",
         cell: (user) => [
+          isLockedOut(user) &&
+            h("div", "detail", "With a password, an API token or a client certificate, it would have:"),
           tags(user.roles),
           user.rules.length > 0 && h("div", "detail mono", visible(user.rules.join(" "))),
         ],
       },
-      { title: "Password", kind: "nowrap", cell: (user) => [...new Set(user.passwords)].join(", ") || "none" },
+      { title: "Password", kind: "nowrap", cell: passwordKinds },
       { title: "Actions", kind: "buttons", cell: actions },
     ],
   });
   return users;
+}
+
+/** @param {Api.User} user */
+const isNopass = (user) => user.passwords.includes("nopass");
+
+/**
+ * `auth.required` takes `nopass` for no proof, which leaves such a user only its tokens.
+ * @param {Api.User} user
+ */
+function isLockedOut(user) {
+  const hasToken = user.tokens.some(({ expires_ms }) => !expires_ms || expires_ms > Date.now());
+  return session.login_required && isNopass(user) && !hasToken;
+}
+
+/** @param {Api.User} user */
+function userState(user) {
+  if (!user.enabled) return badge("plain", "disabled");
+  if (isLockedOut(user)) return badge("plain", "cannot log in");
+  return isNopass(user) && !session.login_required ? badge("warn", "open to anybody") : badge("good", "enabled");
+}
+
+/** @param {Api.User} user */
+function passwordKinds({ passwords }) {
+  const accepted = passwords.filter((kind) => kind !== "nopass" || !session.login_required);
+  return [...new Set(accepted)].join(", ") || "none";
 }
 
 /** @param {string[]} roleNames */
