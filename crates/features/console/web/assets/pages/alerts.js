@@ -36,12 +36,8 @@ export const page = {
         content,
         all.evaluator === null && notice("warn", NOT_EVALUATED),
         card("Active", active(all, refresh)),
-        h(
-          "div",
-          "columns",
-          card("Silences", silences(all.silences, refresh), add),
-          card("Receivers", receivers(all.receivers)),
-        ),
+        card("Silences", silences(all.silences, refresh), add),
+        card("Receivers", receivers(all.receivers)),
         card("Rules", rules(all.rules, refresh)),
       );
     });

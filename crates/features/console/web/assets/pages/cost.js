@@ -8,7 +8,7 @@ import { remember } from "../lib/route.js";
 import { may } from "../lib/session.js";
 import { ask, inform } from "../ui/dialog.js";
 import { select, textField } from "../ui/fields.js";
-import { badge, bar, button, card, empty, missingNotice, notice, prose, stacked } from "../ui/parts.js";
+import { badge, button, card, empty, missingNotice, notice, prose, shareBar, stacked } from "../ui/parts.js";
 import { Plot, colorClass } from "../ui/plot.js";
 import { LiveTable, table } from "../ui/table.js";
 
@@ -127,7 +127,12 @@ const money = (amount, currency) =>
 
 /** @type {import("../ui/table.js").Column<{ usage: Api.MeteredUsage }>[]} */
 const USAGE_COLUMNS = [
-  { title: "Requests", kind: "number", sort: (row) => row.usage.requests, cell: (row) => count(row.usage.requests) },
+  {
+    title: "Requests",
+    kind: "number",
+    sort: (row) => row.usage.requests,
+    cell: ({ usage }) => h("span", { title: count(usage.requests) }, compact(usage.requests)),
+  },
   { title: "CPU", kind: "number", sort: (row) => row.usage.cpu_ns, cell: (row) => cpuTime(row.usage.cpu_ns / 1e9) },
   { title: "In", kind: "number", sort: (row) => row.usage.bytes_in, cell: (row) => size(row.usage.bytes_in) },
   { title: "Out", kind: "number", sort: (row) => row.usage.bytes_out, cell: (row) => size(row.usage.bytes_out) },
@@ -160,7 +165,7 @@ function namespaceTable(refresh) {
   ];
   /** @type {import("../ui/table.js").Column<Row>[]} */
   const columns = [
-    { title: "Namespace", sort: (row) => row.namespace, cell: (row) => row.namespace },
+    { title: "Namespace", sort: (row) => row.namespace, cell: (row) => h("span", "breakable", row.namespace) },
     ...USAGE_COLUMNS,
     { title: "Cost", kind: "number", sort: (row) => Number(row.cost), cell: (row) => money(row.cost, row.currency) },
     { title: "Budget", kind: "number", cell: budgetMeter },
@@ -175,12 +180,11 @@ function namespaceTable(refresh) {
 }
 
 /** @param {Row} row */
-function budgetMeter({ cost, budget, currency }) {
+function budgetMeter({ cost, budget }) {
   if (budget === null) return "–";
   const share = Number(cost) / Number(budget);
   const percent = `${count(Math.round(100 * share))}%`;
-  const meter = h("div", "meter", bar(Math.min(share, 1)), share >= 1 ? badge("bad", percent) : percent);
-  return stacked(meter, `of ${money(budget, currency)}`);
+  return stacked(shareBar(share, share >= 1 ? badge("bad", percent) : percent), `of ${money(budget, "")}`);
 }
 
 /** @param {Row} row */
