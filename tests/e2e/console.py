@@ -49,9 +49,9 @@ def set_up(system, redis):
 
 
 def audit_screen(report, console, name):
-    console.save_screenshot(name)
+    report.equal(f"{name}: nothing is clipped on a laptop", console.clipped_on_laptop(name), [])
     report.equal(f"{name}: no serious axe findings in either theme", console.violations(), [])
-    report.check(f"{name}: fits a phone", not console.overflows_on_phone())
+    report.check(f"{name}: fits a phone", not console.overflows_on_phone(f"{name} on a phone"))
 
 
 def login(report, console):
@@ -349,10 +349,9 @@ def paths_in_menu(console):
 
 
 def every_page(report, console):
-    paths = paths_in_menu(console)
-    report.equal("an admin has all pages", len(paths), 18)
-    for path in paths:
-        console.open(path)
+    report.equal("an admin has all pages", len(paths_in_menu(console)), 18)
+    for path in console.page.evaluate("async () => (await import('./pages.js')).PAGES.map(({ path }) => path)"):
+        console.open(path, id=1)
         if path == "overview":
             expect(console.main.locator(".plot .line")).to_have_count(9 * 3)
         audit_screen(report, console, path)
@@ -389,7 +388,7 @@ def failures(report, console, system):
     third = console.main.get_by_role("group", name="Node 3", exact=True)
     system.kill_node(2)
     expect(third).to_have_class(re.compile(r"\bbad\b"))
-    expect(console.main).to_contain_text("Node 3 is down")
+    expect(console.main).to_contain_text("Node 3 is unreachable")
     system.start_node(2)
     expect(third).to_have_class(re.compile(r"\bgood\b"))
     expect(console.main).to_contain_text("The cluster is healthy")

@@ -13,6 +13,7 @@ from datetime import UTC, datetime
 
 from playwright.sync_api import expect
 
+from . import console_diagnosis, console_listings
 from .console import CHANGES, MARKUP, PASSWORD, api, audit_screen, refused
 from .harness import proc
 from .harness.browser import Console, chromium
@@ -58,13 +59,13 @@ def sizes(report, console, system):
         return cells(row_of(console, "shop"), "Requests/s").text_content() != "0"
 
     proc.wait_for("the load", shows_load)
-    report.check("a laptop shows all buttons of the namespaces", not console.table_overflows_on_laptop())
+    report.equal("a laptop shows all of the namespaces", console.clipped_on_laptop("sized namespaces"), [])
     console.button("Delete shop").click()
     expect(console.dialog).to_contain_text("This deletes 153 keys")
     refused(console, "does not match", "Delete")
     console.open("shards")
     expect(cells(row_of(console, "shop"), "Keys")).to_have_text("153")
-    report.check("a laptop shows all buttons of the shards", not console.table_overflows_on_laptop())
+    report.equal("a laptop shows all of the shards", console.clipped_on_laptop("sized shards"), [])
     shard = cells(row_of(console, "cluster"), "Shard").first.text_content()
     console.submit(f"Split shard {shard}", {}, "Review", "Split")
     expect(row_of(console, "cluster")).to_have_count(4)
@@ -430,7 +431,7 @@ def node(report, console, system):
     console.open("node", id="n2")
     expect(console.page).to_have_title("Node 2 · Polder")
     console.open("nodes")
-    console.main.get_by_role("link", name="Node 3").click()
+    console.main.get_by_label("Nodes", exact=True).get_by_role("link", name="Node 3").click()
     expect(console.page).to_have_title("Node 3 · Polder")
     summary = console.main.get_by_label("Summary")
     expect(summary).to_contain_text(str(system.nodes[2].redis))
@@ -465,14 +466,20 @@ CASES = (
 )
 
 
-def body(report):
+def operations(report, browser):
     system = SecureNodes({"auth.required": "true"}, zones=["a", "b", "c"])
-    with chromium() as browser, system.start(), Console(browser, system) as console:
+    with system.start(), Console(browser, system) as console:
         set_up(system)
         console.log_in("ada", PASSWORD)
         for case in CASES:
             report.run(case.__name__, case, report, console, system)
             report.equal(f"{case.__name__}: the browser has no complaint", console.take_errors(), [])
+
+
+def body(report):
+    with chromium() as browser:
+        for cases in (operations, console_diagnosis.run, console_listings.run):
+            cases(report, browser)
 
 
 if __name__ == "__main__":

@@ -8,16 +8,18 @@ with chromium() as browser, Console(browser, system) as console:
 import os
 import shutil
 import urllib.parse
-from contextlib import contextmanager
+from collections.abc import Iterator
+from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 
-from playwright.sync_api import expect, sync_playwright
+from playwright.sync_api import Locator, ViewportSize, expect, sync_playwright
 
 from . import proc
 from .cluster import ROOT
 from .secure import SecureNodes
 
 AXE = Path(os.environ.get("E2E_CONSOLE", ROOT / ".cache/console")) / "node_modules/axe-core/axe.min.js"
+CLIPPING = Path(__file__).with_name("clipping.js")
 FLAGS = ["--disable-gpu", "--disable-quic", "--disable-background-networking", "--disable-component-update"]
 TIMEOUT_MS = 1000 * proc.DEADLINE_SECONDS
 DESKTOP, PHONE = {"width": 1440, "height": 900}, {"width": 375, "height": 740}
@@ -100,6 +102,11 @@ class Console:
     def button(self, name, within=None):
         return (within or self.main).get_by_role("button", name=name, exact=True)
 
+    def cell(self, row: str, column: str) -> Locator:
+        """In the row of a table that has the text `row`."""
+        rows = self.main.locator("tbody tr").filter(has=self.page.get_by_text(row, exact=True))
+        return rows.locator(f"td[data-label='{column}']")
+
     def fill(self, fields):
         """Sets the dialog's fields, by label."""
         for label, value in fields.items():
@@ -136,21 +143,33 @@ class Console:
                     found.append(f"{scheme}: {rule['id']}: {rule['nodes'][0]['html'][:120]}")
         return found
 
-    def table_overflows_on_laptop(self):
-        """Whether a table has to be scrolled sideways on a laptop's screen."""
-        self.page.set_viewport_size(LAPTOP)
-        overflows = self.page.locator(".table").evaluate_all("(all) => all.some((t) => t.scrollWidth > t.clientWidth)")
-        self.page.set_viewport_size(DESKTOP)
-        return overflows
+    @contextmanager
+    def _resized(self, size: ViewportSize) -> Iterator[None]:
+        self.page.set_viewport_size(size)
+        try:
+            yield
+        finally:
+            self.page.set_viewport_size(DESKTOP)
 
-    def overflows_on_phone(self):
-        """Whether the page is wider than a phone's screen."""
-        self.page.set_viewport_size(PHONE)
-        width = self.page.evaluate(
-            """async () => {
-                for (const _ of [1, 2]) await new Promise(requestAnimationFrame);
-                return document.documentElement.scrollWidth;
-            }"""
-        )
-        self.page.set_viewport_size(DESKTOP)
+    def on_phone(self) -> AbstractContextManager[None]:
+        """The body sees the page on a phone's screen."""
+        return self._resized(PHONE)
+
+    def clipped_on_laptop(self, name: str) -> list[str]:
+        """What a laptop's screen cuts off. It saves the screenshot `name`."""
+        with self._resized(LAPTOP):
+            clipped = self.page.evaluate(CLIPPING.read_text(encoding="utf-8"))
+            self.save_screenshot(name)
+        return clipped
+
+    def overflows_on_phone(self, name: str) -> bool:
+        """Whether the page is wider than a phone's screen. It saves the screenshot `name`."""
+        with self.on_phone():
+            width = self.page.evaluate(
+                """async () => {
+                    for (const _ of [1, 2]) await new Promise(requestAnimationFrame);
+                    return document.documentElement.scrollWidth;
+                }"""
+            )
+            self.save_screenshot(name)
         return width > PHONE["width"]
