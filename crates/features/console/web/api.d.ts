@@ -532,6 +532,7 @@ declare namespace Api {
     mod_revision: number;
     ttl_seconds: number | null;
     value: Blob | null;
+    value_bytes?: number | null;
     version: number;
   }
   interface EtcdPage {
@@ -553,6 +554,7 @@ declare namespace Api {
     limit?: number | null;
     namespace: string;
     prefix?: boolean;
+    sizes?: boolean;
   }
   interface EtcdRevision {
     revision: number;
