@@ -211,17 +211,17 @@ def etcd(report, nobody, root):
     report.equal("pages cover a prefix", found, [f"page/{n:02}" for n in range(25)])
     report.equal("values are binary-safe", page["entries"][0]["value"], BINARY_KEY)
     report.check("and have no size unless it is asked for", "value_bytes" not in page["entries"][0])
-    for n in range(4):
-        root.etcd("put", key=f"large/{n}", value="x" * 600_000)
-    sized = root.etcd("range", key="large/", prefix=True, limit=1000, keys_only=True, sizes=True).body
-    shown = {(entry["value"], entry["value_bytes"]) for entry in sized["entries"]}
-    report.equal("sizes come without values, from a bounded read", (shown, sized["more"]), ({(None, 600_000)}, True))
     attempts = [root.etcd("put", key="pagf", value="2", if_mod_revision=at).code for at in (0, created, created)]
     report.equal("a put compares", attempts, ["conflict", 200, "conflict"])
     attempts = [root.etcd("delete", key="pagf", if_mod_revision=at).code for at in (created, created + 1)]
     report.equal(
         "so does a delete", (attempts, root.etcd("range", key="pagf").body["entries"]), (["conflict", 200], [])
     )
+    for n in range(4):
+        root.etcd("put", key=f"large/{n}", value="x" * 600_000)
+    sized = root.etcd("range", key="large/", prefix=True, limit=1000, keys_only=True, sizes=True).body
+    shown = {(entry["value"], entry["value_bytes"]) for entry in sized["entries"]}
+    report.equal("sizes come without values, from a bounded read", (shown, sized["more"]), ({(None, 600_000)}, True))
     bad = [root.etcd("put", key="", value=""), root.etcd("range", key="a", limit=0), root.etcd("range", key=1)]
     report.equal("bad requests", {answer.code for answer in bad}, {"invalid_argument"})
     report.equal("the system shard", root.etcd("range", key="a", namespace="system").code, "namespace_not_found")
