@@ -17,7 +17,8 @@ fn handshake(stream: &mut TcpStream, boot: u64) -> io::Result<Hello> {
     stream.write_all(&out)?;
     let mut buffer = BytesMut::new();
     loop {
-        if let Some(theirs) = Hello::decode(&mut buffer).unwrap() {
+        // A link probe is no introduction.
+        if let Some(theirs) = Hello::decode(&mut buffer).map_err(io::Error::other)? {
             return Ok(theirs);
         }
         let mut byte = [0];

@@ -228,7 +228,7 @@ s3     cluster    none    1     1       1        n1 n2
         status.problems =
             vec![api::Problem { summary: "It\nis bad.".into(), remedy: "Mend it.".into(), ..Default::default() }];
         let shown = render(&status, false);
-        let problems = "It\\nis bad. Mend it.\nn2 is not ready: s3 has no known leader, like 1 other shard\nn2 is not ready: so on\n\n";
+        let problems = "It\\x0ais bad. Mend it.\nn2 is not ready: s3 has no known leader, like 1 other shard\nn2 is not ready: so on\n\n";
         assert!(shown.starts_with(problems), "{shown}");
         let shards = "\
 shard  namespace  leader  term  commit  applied  replicas

@@ -30,8 +30,8 @@ fn load(text: &str) -> server::config::Config {
 fn the_unit_keeps_restarting_a_node_that_fails() {
     assert_eq!(unit("Unit", "StartLimitIntervalSec"), Some("0"));
     assert_eq!(unit("Service", "Restart"), Some("always"));
-    // Not 1, the exit code for a busy port or a full disk.
-    assert_eq!(unit("Service", "RestartPreventExitStatus"), Some("2 5 6"));
+    // Neither 1, the exit code for a busy port or a full disk, nor 2, that for a key file that is mounted late.
+    assert_eq!(unit("Service", "RestartPreventExitStatus"), Some("5 6"));
 }
 
 #[test]

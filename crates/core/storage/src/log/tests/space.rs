@@ -133,11 +133,11 @@ fn a_failed_write_is_final() {
     let (mut writer, _, _) = open(&disk);
     disk.fail_writes("00000001.log", 0..u64::MAX);
     assert!(
-        matches!(write(&mut writer, vec![entries(1, 1, 1, 1, 50)]), Err(LogError::Poisoned(why)) if why.starts_with("a write or sync failed: "))
+        matches!(write(&mut writer, vec![entries(1, 1, 1, 1, 50)]), Err(LogError::Poisoned(why)) if why.ends_with("injected I/O error"))
     );
     disk.heal();
     assert!(
-        matches!(writer.append(&WriteSet::default()), Err(LogError::Poisoned(why)) if why.starts_with("a write or sync failed: "))
+        matches!(writer.append(&WriteSet::default()), Err(LogError::Poisoned(why)) if why.ends_with("injected I/O error"))
     );
 }
 
