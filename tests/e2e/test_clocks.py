@@ -134,7 +134,13 @@ def test_a_cut_off_site_that_starts_ahead_replaces_no_key(is_reboot):
 
 @pytest.mark.parametrize(
     ("error", "meanwhile"),
-    [(2 * HOUR, "runs"), (-2 * HOUR, "runs"), (-2 * HOUR, "reboots"), (-2 * HOUR, "restarts with the right clock")],
+    [
+        (2 * HOUR, ""),
+        (-2 * HOUR, ""),
+        (-2 * HOUR, "kill reboot"),
+        (-2 * HOUR, "kill reboot start kill correct"),
+        (-2 * HOUR, "kill correct start kill reboot"),
+    ],
 )
 def test_a_rebooted_site_keeps_its_new_ttls_when_it_learns_the_time(error, meanwhile):
     with SteppedNodes(SETTINGS, zones=sites.REGIONS).start() as system:
@@ -154,13 +160,15 @@ def test_a_rebooted_site_keeps_its_new_ttls_when_it_learns_the_time(error, meanw
             us.pipeline([("SET", f"session:{n}", "v", "EX", HOUR) for n in range(3000)])
             us.call("SET", "code", "v", "PX", 300)
             proc.wait_for("the code to expire", lambda: us.call("GET", "code") is None)
-        if meanwhile != "runs":
-            system.kill_everything()
-        if meanwhile == "reboots":
-            system.reboot(1)
-        elif meanwhile == "restarts with the right clock":
-            system.step(abs(error), 1)
-        for index in (0, 2) if meanwhile == "runs" else (0, 2, 1):
+        steps = {
+            "kill": system.kill_everything,
+            "reboot": lambda: system.reboot(1),
+            "correct": lambda: system.step(abs(error), 1),
+            "start": lambda: system.start_node(1) or proc.wait_for("the node", lambda: system.status(1), every=0.005),
+        }
+        for step in meanwhile.split():
+            steps[step]()
+        for index in (0, 2, 1) if meanwhile else (0, 2):
             system.start_node(index)
         proc.wait_for("the nodes", lambda: all(map(system.status, range(3))))
         system.settle()

@@ -16,7 +16,7 @@ import pytest
 from .harness import namespace, proc
 from .harness.alerting import Receiver
 from .harness.machines import TEST, Machines, NodesOnMachines
-from .harness.partial_faults import alerting_to, check_mended, check_named, wait_healthy, writes
+from .harness.partial_faults import alerting_to, check_mended, check_named, problems, wait_healthy, writes
 
 NAMED_SECONDS_MAX = 30
 CLONE_NEWNET = 0x4000_0000
@@ -109,6 +109,8 @@ def test_large_packets_are_dropped(index, is_idle):
         for other in scene.others:
             proc.wait_for("a write through another node", lambda other=other: writes(scene.system, other))
             assert scene.system.get(other, "/readyz?scope=node")[0] == 200
+            for probe in ("/readyz", "/readyz?namespace=cluster"):
+                proc.wait_for(probe, lambda other=other, probe=probe: scene.system.get(other, probe)[0] == 200)
         scene.on(index, "ip", "link", "set", "eth0", "mtu", 1380)
         scene.check_mended()
         assert {body["fingerprint"] for body in scene.receiver.bodies()} == {scene.alert}
@@ -162,6 +164,32 @@ def test_the_links_flap(index):
             is_over.set()
             flapping.join()
         scene.check_mended()
+
+
+@each_node
+@in_own_network
+def test_most_packets_from_the_peers_are_lost(index):
+    with scene_of(index) as scene:
+        scene.drop("numgen random mod 100 < 55", ["input"])
+        proc.wait_for("the alert", lambda: scene.receiver.statuses(scene.alert))
+        proc.wait_for("the cause", lambda: problems(scene.system, scene.others[0]) == [("flapping", [index + 1])])
+        proc.wait_for("the verdict", lambda: b"lose packets" in scene.system.get(index, "/readyz?scope=node")[1])
+        print([body["summary"] for body in scene.receiver.bodies()])
+        scene.heal()
+        scene.check_mended()
+
+
+@in_own_network
+def test_a_kernel_that_finds_the_packet_size_raises_no_alert():
+    with scene_of(2) as scene:
+        for machine in range(3):
+            scene.on(machine, "sh", "-c", "echo 1 > /proc/sys/net/ipv4/tcp_mtu_probing")
+        scene.drop("meta length > 1400")
+        with pytest.raises(TimeoutError):
+            proc.wait_for(
+                "a verdict", lambda: ("large-packets", [3]) in problems(scene.system, 0), NAMED_SECONDS_MAX, 1
+            )
+        assert scene.system.get(2, "/readyz?scope=node")[0] == 200
 
 
 @contextmanager

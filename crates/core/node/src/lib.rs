@@ -80,7 +80,7 @@ pub use space::{Claim, Space};
 pub use state::coordination::Limits as CoordinationLimits;
 pub use state::{Backlog, Budget, Policy, ScriptLimits, ScriptServer};
 pub use storage_quota::StorageQuota;
-pub use time::{ClockState, ClockStatus, KnownTime, REWIND_ABOVE_MS, ShardTime};
+pub use time::{ClockState, ClockStatus, KnownTime, REWIND_ABOVE_MS, ShardTime, SkippedTime};
 pub use transaction_stats::{CONTENDED_KEY_BYTES, RecentTransactions, TransactionReport, TransactionStats};
 pub use usage::{ShardUsage, Usage};
 pub use users::KnownUsers;

@@ -199,8 +199,10 @@ impl NamespaceView {
         let (name, site) = name.split_once('@').map_or((name, None), |(name, site)| (name, Some(site)));
         let (shown, who) = (stdx::escape(name), stdx::escape(&user.name));
         if !user.may_use(name) {
+            let is_confined = cx.gateway.users.get().get(&user.name).is_some_and(|stored| stored.may_use(name));
+            let why = if is_confined { " with this credential, which a tenant's admin issued" } else { "" };
             return Err(error(format!(
-                "NOPERM User {who} is not granted namespace '{shown}'; a login of NAMESPACE/{who} chooses another"
+                "NOPERM User {who} is not granted namespace '{shown}'{why}; a login of NAMESPACE/{who} chooses another"
             )));
         }
         let found = if name == of_port.1.name { Some(of_port) } else { map.namespace(name) };

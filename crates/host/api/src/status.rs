@@ -119,7 +119,7 @@ pub struct NodeStatus {
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Problem {
-    /// The node at fault, or both ends of the link.
+    /// The node at fault, both ends of the link, or the nodes of an unreachable region.
     pub nodes: Vec<u64>,
     /// `failed`, `no-inodes`, `disk-error`, `slow-disk`, `large-packets`, `restarting`, `flapping`, `no-link`, `isolated`,
     /// `unreachable`, `canary`, `no-report` or `log-stalled`.

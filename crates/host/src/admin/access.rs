@@ -125,7 +125,8 @@ impl Caller {
             let why = "credentials are required: a client certificate, an API token, or a user and password";
             return Err(Error::new(ErrorCode::Unauthenticated, why));
         };
-        let why = format!("user '{}' lacks the right '{}'", stdx::escape(&identity.name), to_model(right).name());
+        let how = if identity.tenant.is_some() { " with this credential, which a tenant's admin issued" } else { "" };
+        let why = format!("user '{}' lacks the right '{}'{how}", stdx::escape(&identity.name), to_model(right).name());
         Err(Error::new(ErrorCode::PermissionDenied, why))
     }
 

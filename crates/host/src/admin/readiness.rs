@@ -20,7 +20,8 @@ pub fn unready_reasons(node: &Node) -> Vec<String> {
         table.serving().filter(|s| (s.local.is_some() || node.config.is_gateway()) && s.leader().is_none());
     reasons.extend(leaderless.map(|s| format!("{} has no known leader", s.id)));
     let lossy = node.trials.drop_large_packets.lock().clone();
-    if !lossy.is_empty() && table.serving().any(|shard| obstacle(node, &table, shard).is_some()) {
+    if !lossy.is_empty() && table.map.shards.values().any(|shard| !has_majority(shard, |id| reaches(node, NodeId(id))))
+    {
         reasons.extend(lossy.into_iter().map(|peer| format!("the link to {peer} drops large packets")));
     }
     if reasons.is_empty() {
@@ -43,7 +44,7 @@ pub fn process_reasons(node: &Node) -> Vec<String> {
         (!node.users.are_known(), "the cluster's users are not known yet"),
     ];
     let reasons = conditions.into_iter().filter(|(holds, _)| *holds).map(|(_, reason)| reason.to_owned());
-    reasons.chain(node.trials.canary_failure.lock().clone()).collect()
+    reasons.chain(node.trials.failure.lock().clone()).collect()
 }
 
 /// Why a write through this node would fail. An idle leader does not notice the loss of its majority, so replicas are counted too.

@@ -2,7 +2,7 @@
 
 use super::SideFile;
 use encryption::NoKeys;
-use node::KnownTime;
+use node::{KnownTime, SkippedTime};
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::path::Path;
@@ -16,20 +16,23 @@ struct Saved {
     earliest_us: u64,
     is_exact: bool,
     estimate_us: Option<u64>,
+    skipped_ms: Option<[u64; 2]>,
 }
 
 impl Saved {
     fn at_start(self, boot: Option<&str>, now: Mono) -> KnownTime {
         let saved_at = Mono(self.monotonic_ns);
         let is_same_boot = boot.is_some() && boot == self.boot.as_deref() && saved_at <= now;
+        let skipped = self.skipped_ms.map(|[from_ms, to_ms]| SkippedTime { from_ms, to_ms });
         if !is_same_boot {
-            return KnownTime::at_least(WallOffset::between(now, self.earliest_us));
+            return KnownTime { skipped, ..KnownTime::at_least(WallOffset::between(now, self.earliest_us)) };
         }
         let offset = |micros| WallOffset::between(saved_at, micros);
         KnownTime {
             earliest: offset(self.earliest_us),
             is_exact: self.is_exact,
             estimate: self.estimate_us.map(offset),
+            skipped,
         }
     }
 }
@@ -38,7 +41,9 @@ impl Saved {
 pub(crate) fn save_time(directory: &Path, time: KnownTime, now: Mono) -> io::Result<()> {
     let (earliest_us, is_exact) = (time.earliest.micros(now), time.is_exact);
     let estimate_us = time.estimate.map(|estimate| estimate.micros(now));
-    let saved = Saved { boot: platform::boot_id(), monotonic_ns: now.0, earliest_us, is_exact, estimate_us };
+    let skipped_ms = time.skipped.map(|skipped| [skipped.from_ms, skipped.to_ms]);
+    let saved =
+        Saved { boot: platform::boot_id(), monotonic_ns: now.0, earliest_us, is_exact, estimate_us, skipped_ms };
     SideFile::CLOCK.save(directory, &NoKeys, serde_json::to_vec(&saved)?)
 }
 
@@ -61,6 +66,7 @@ mod tests {
                 earliest_us: 500_000_000,
                 is_exact: true,
                 estimate_us: None,
+                skipped_ms: None,
             };
             let now = Mono(now_s * 1_000_000_000);
             let time = saved.at_start(boot, now);

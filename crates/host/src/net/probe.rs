@@ -8,6 +8,7 @@
 //! packets itself. It carries only zeros, and grants nothing.
 
 use super::connect;
+use futures_util::future::BoxFuture;
 use std::io;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -26,12 +27,12 @@ const LARGE_ALLOWANCE: u32 = 4;
 const ANSWER_LIMIT: Duration = Duration::from_secs(10);
 
 /// The result of a probe.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Outcome {
     /// Both parts returned.
     Answered,
-    /// The small part returned, and the large one timed out.
-    LargeLost,
+    /// The small part returned, and the large one is overdue. The future tells whether it still arrives, as it does where the kernel
+    /// finds a smaller packet size by itself.
+    LargeOverdue(BoxFuture<'static, bool>),
     /// Nothing returned, or the connection broke.
     Unanswered,
 }
@@ -49,14 +50,12 @@ pub(crate) async fn send(address: &str) -> Outcome {
         }
     };
     let Ok((mut socket, mut block)) = connect(address, STEP_LIMIT, greet).await else { return Outcome::Unanswered };
-    let exchange = async {
-        socket.write_all(&block).await?;
-        socket.read_exact(&mut block).await
-    };
-    match timeout(STEP_LIMIT + LARGE_ALLOWANCE * began.elapsed(), exchange).await {
-        Ok(Ok(_)) => Outcome::Answered,
-        Ok(Err(_)) => Outcome::Unanswered,
-        Err(_) => Outcome::LargeLost,
+    let mut exchange =
+        Box::pin(async move { socket.write_all(&block).await.is_ok() && socket.read_exact(&mut block).await.is_ok() });
+    match timeout(STEP_LIMIT + LARGE_ALLOWANCE * began.elapsed(), &mut exchange).await {
+        Ok(true) => Outcome::Answered,
+        Ok(false) => Outcome::Unanswered,
+        Err(_) => Outcome::LargeOverdue(Box::pin(async { timeout(ANSWER_LIMIT, exchange).await == Ok(true) })),
     }
 }
 
@@ -86,20 +85,27 @@ mod tests {
     use super::*;
     use tokio::net::TcpListener;
 
-    async fn outcome(serve: impl AsyncFnOnce(TcpStream)) -> Outcome {
+    async fn outcome(serve: impl AsyncFnOnce(TcpStream)) -> &'static str {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        tokio::join!(send(&address), async { serve(listener.accept().await.unwrap().0).await }).0
+        let probe = async {
+            match send(&address).await {
+                Outcome::Answered => "answered",
+                Outcome::Unanswered => "unanswered",
+                Outcome::LargeOverdue(_) => "overdue",
+            }
+        };
+        tokio::join!(probe, async { serve(listener.accept().await.unwrap().0).await }).0
     }
 
     #[tokio::test]
-    async fn only_a_missing_large_part_counts_as_its_loss() {
-        assert_eq!(outcome(async |socket| answer(socket).await).await, Outcome::Answered);
-        assert_eq!(outcome(async |socket| drop(socket)).await, Outcome::Unanswered);
+    async fn only_a_missing_large_part_is_overdue() {
+        assert_eq!(outcome(async |socket| answer(socket).await).await, "answered");
+        assert_eq!(outcome(async |socket| drop(socket)).await, "unanswered");
         let black_hole = async |mut socket: TcpStream| {
             socket.write_u8(PREAMBLE[0]).await.unwrap();
             socket.read_to_end(&mut Vec::new()).await.unwrap();
         };
-        assert_eq!(outcome(black_hole).await, Outcome::LargeLost);
+        assert_eq!(outcome(black_hole).await, "overdue");
     }
 }

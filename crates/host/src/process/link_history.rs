@@ -18,7 +18,9 @@ const DISTINCT: Duration = Duration::from_secs(1);
 pub struct LinkHistory {
     /// How long it has been down; `None` while it is up.
     pub down_for: Option<Duration>,
-    /// Whether it keeps breaking while the peer's process stays the same.
+    /// Whether it has lately broken or lost a probe, while the peer's process stayed the same.
+    pub is_unsteady: bool,
+    /// Whether it keeps doing so.
     pub is_flapping: bool,
     /// Whether the peer's process keeps dying and returning.
     pub is_restarting: bool,
@@ -36,9 +38,13 @@ impl Starts {
         }
     }
 
+    fn is_recent(&self, now: Mono) -> bool {
+        self.0.back().is_some_and(|last| now.since(*last) < QUIET)
+    }
+
     fn repeat(&self, now: Mono) -> bool {
         let (Some(first), Some(last)) = (self.0.front(), self.0.back()) else { return false };
-        self.0.len() == OUTAGES_MIN && last.since(*first) <= WINDOW && now.since(*last) < QUIET
+        self.0.len() == OUTAGES_MIN && last.since(*first) <= WINDOW && self.is_recent(now)
     }
 }
 
@@ -78,7 +84,12 @@ impl Outages {
 
     fn history(&self, now: Mono) -> LinkHistory {
         let down_for = self.down_since.map(|since| now.since(since));
-        LinkHistory { down_for, is_flapping: self.breaks.repeat(now), is_restarting: self.crashes.repeat(now) }
+        LinkHistory {
+            down_for,
+            is_unsteady: self.breaks.is_recent(now),
+            is_flapping: self.breaks.repeat(now),
+            is_restarting: self.crashes.repeat(now),
+        }
     }
 }
 
@@ -87,6 +98,11 @@ impl Membership {
     #[must_use]
     pub fn link_history(&self, peer: NodeId, now: Mono) -> LinkHistory {
         self.outages.lock().entry(peer).or_insert_with(|| Outages::new(now)).history(now)
+    }
+
+    /// Counts a probe that was lost although heartbeats pass, like an outage.
+    pub fn note_lost_probe(&self, peer: NodeId, now: Mono) {
+        self.outages.lock().entry(peer).and_modify(|outages| outages.breaks.push(now));
     }
 
     /// A new process of a peer has connected.

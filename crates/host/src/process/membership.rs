@@ -41,7 +41,12 @@ impl Membership {
         if let Some(known) = datadir::load_time(&config.data_dir, clock::now()).filter(|_| !config.is_gateway()) {
             liveness.recall_time(known);
         }
-        clock::publish(liveness.compare_clocks(clock::now(), clock::machine_offset()));
+        let status = liveness.compare_clocks(clock::now(), clock::machine_offset());
+        clock::publish(status);
+        // Only this process can tell the next one whether the machine's clock is corrected from here on, however soon it ends.
+        if let Some(known) = status.known.filter(|known| !known.is_exact) {
+            super::time::save(&config.data_dir, known, clock::now());
+        }
         Membership {
             shared: shared.clone(),
             gateway: gateway.clone(),
@@ -187,6 +192,8 @@ impl Node {
             Eligibility::Ineligible
         } else if self.workers.iter().any(|w| w.stalled.load(Relaxed)) {
             Eligibility::Stalled
+        } else if self.trials.failure.lock().is_some() {
+            Eligibility::Impaired
         } else {
             Eligibility::Eligible
         }

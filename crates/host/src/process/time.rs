@@ -4,6 +4,7 @@ use super::membership::Membership;
 use crate::logging::journal;
 use crate::{Node, clock, datadir, tasks};
 use node::{ClockState, ClockStatus, KnownTime};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use stdx::Mono;
@@ -69,12 +70,16 @@ pub(super) async fn keep_time_saved(node: Arc<Node>) {
         if let Some(known) = known.filter(|known| !is_saved(known)) {
             saved = Some((now, known));
             let directory = node.config.data_dir.clone();
-            // The previous file stays. The logs report a failing disk.
-            if let Err(error) = tasks::blocking(move || datadir::save_time(&directory, known, now)).await {
-                tracing::debug!(%error, "cannot save the time");
-            }
+            tasks::blocking(move || save(&directory, known, now)).await;
         }
         tokio::time::sleep(SAVED_STEP_MIN).await;
+    }
+}
+
+/// Blocks on the disk. After an error the previous file stays, and the logs report the failing disk.
+pub(super) fn save(directory: &Path, known: KnownTime, now: Mono) {
+    if let Err(error) = datadir::save_time(directory, known, now) {
+        tracing::debug!(%error, "cannot save the time");
     }
 }
 

@@ -11,8 +11,8 @@ use stdx::NodeId;
 pub struct Trials {
     /// The peers whose links drop large packets.
     pub drop_large_packets: Mutex<BTreeSet<NodeId>>,
-    /// Set while this node's requests fail, and those of another node pass.
-    pub canary_failure: Mutex<Option<String>>,
+    /// Why this node should neither serve nor lead. Set only while another node is known to be better.
+    pub failure: Mutex<Option<String>>,
 }
 
 impl Node {

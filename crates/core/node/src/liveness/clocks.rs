@@ -1,7 +1,7 @@
 //! Keeps the cluster time, and tells each shard how far it can be trusted.
 
 use super::Liveness;
-use crate::time::{ClockState, ClockStatus, KnownTime, NodeTime};
+use crate::time::{ClockState, ClockStatus, KnownTime};
 use stdx::{Mono, NodeId, WallMs, WallOffset};
 
 /// A node that has led a shard for this many heartbeats has compared clocks with a majority of its replicas.
@@ -22,8 +22,8 @@ impl Liveness {
             let latest_ms = replicas().map(|shard| shard.time.read_ms(WallMs(0), 0)).max().unwrap_or(0);
             WallOffset::between(now, latest_ms.saturating_mul(1000))
         });
-        let ClockStatus { state, retention, known, skipped, .. } = self.clock.status();
-        let known = known.zip(self.clock.started()).map(|(known, started)| NodeTime { known, started, skipped });
+        let ClockStatus { state, retention, known, .. } = self.clock.status();
+        let known = known.zip(self.clock.started());
         // A shard must not wait for a majority of all nodes, which it does not need otherwise.
         let led = replicas().filter(|shard| state < ClockState::Holdover && shard.leader() == Some(self.shared.node));
         self.rounds_led =

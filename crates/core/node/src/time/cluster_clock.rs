@@ -50,19 +50,21 @@ pub struct KnownTime {
     pub is_exact: bool,
     /// The cluster time while it is not exact. It is lost at a reboot.
     pub estimate: Option<WallOffset>,
+    /// The times that the latest forward correction has skipped, which a site's next leader may have to log.
+    pub skipped: Option<SkippedTime>,
 }
 
 impl KnownTime {
     /// A time that other clocks have confirmed.
     #[must_use]
     pub fn exact(time: WallOffset) -> KnownTime {
-        KnownTime { earliest: time, is_exact: true, estimate: None }
+        KnownTime { earliest: time, is_exact: true, estimate: None, skipped: None }
     }
 
-    /// What is left after a reboot.
+    /// A time that has stood still during a reboot.
     #[must_use]
     pub fn at_least(earliest: WallOffset) -> KnownTime {
-        KnownTime { earliest, is_exact: false, estimate: None }
+        KnownTime { earliest, is_exact: false, estimate: None, skipped: None }
     }
 }
 
@@ -81,8 +83,6 @@ pub struct ClockStatus {
     pub hears_majority: bool,
     /// The latest step of the cluster time within the last hour: when it happened, and its size in microseconds.
     pub step: Option<(Mono, i64)>,
-    /// The times that the latest forward correction has skipped, also during a start.
-    pub skipped: Option<SkippedTime>,
     /// The time by which audit and usage records age.
     pub retention: WallMs,
 }
@@ -180,7 +180,6 @@ impl ClusterClock {
             known: None,
             hears_majority: false,
             step: None,
-            skipped: None,
             retention: WallMs(0),
         };
         ClusterClock { node, timeout, status, started: None, samples: BTreeMap::new(), retention: None }
@@ -250,27 +249,27 @@ impl ClusterClock {
             false if self.samples.is_empty() => self.status.state,
             false => ClockState::Estimated,
         };
+        let skipped = self.skipped(now, previous.unwrap_or(before));
         if self.status.state >= ClockState::Holdover || self.status.is_confirmed() {
-            self.status.known = Some(KnownTime::exact(self.status.cluster));
+            self.status.known = Some(KnownTime { skipped, ..KnownTime::exact(self.status.cluster) });
         } else if let Some(known) = &mut self.status.known {
-            known.estimate = Some(self.status.cluster);
+            (known.estimate, known.skipped) = (Some(self.status.cluster), skipped);
         }
-        self.track_skipped(now, previous.unwrap_or(before));
         if !is_starting {
             assert!(self.status.state >= ClockState::Holdover, "a clock that has synchronised never starts over");
             self.track_steps(now, before);
         }
     }
 
-    fn track_skipped(&mut self, now: Mono, before: WallOffset) {
+    fn skipped(&self, now: Mono, before: WallOffset) -> Option<SkippedTime> {
         let (WallMs(from_ms), WallMs(to_ms)) = (before.wall(now), self.status.cluster.wall(now));
-        let earlier = self.status.skipped;
-        self.status.skipped = if to_ms >= from_ms + STEP_US_MIN / 1000 {
+        let earlier = self.status.known.and_then(|known| known.skipped);
+        if to_ms >= from_ms + STEP_US_MIN / 1000 {
             let continued = earlier.filter(|earlier| from_ms <= earlier.to_ms + CORRECTION_MS);
             Some(SkippedTime { from_ms: continued.map_or(from_ms, |earlier| earlier.from_ms), to_ms })
         } else {
             earlier.and_then(|earlier| earlier.within(0, to_ms))
-        };
+        }
     }
 
     fn track_steps(&mut self, now: Mono, before: WallOffset) {

@@ -19,5 +19,5 @@ mod tests;
 
 pub use cluster_clock::{ClockState, ClockStatus, KnownTime};
 pub(crate) use cluster_clock::{ClusterClock, Sample};
-pub(crate) use shard_time::NodeTime;
 pub use shard_time::{REWIND_ABOVE_MS, ShardTime};
+pub use state::sites::SkippedTime;

@@ -2,7 +2,7 @@
 
 use super::KnownTime;
 use parking_lot::Mutex;
-use state::sites::{SiteTime, SkippedTime, UnconfirmedTime};
+use state::sites::{SiteTime, UnconfirmedTime};
 use std::sync::atomic::Ordering::{Acquire, Release};
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use stdx::{Mono, WallMs};
@@ -31,16 +31,8 @@ pub struct ShardTime {
     is_disputed: AtomicBool,
     /// See `ClockStatus::retention`.
     retention_ms: AtomicU64,
-    known: Mutex<Option<NodeTime>>,
-}
-
-/// What a site's leader needs of its node's clock.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct NodeTime {
-    pub known: KnownTime,
-    /// The start of the process.
-    pub started: Mono,
-    pub skipped: Option<SkippedTime>,
+    /// With it, the start of the process.
+    known: Mutex<Option<(KnownTime, Mono)>>,
 }
 
 impl ShardTime {
@@ -73,7 +65,7 @@ impl ShardTime {
     /// a time that is not before the saved one.
     pub(crate) fn needs_rewind(&self, now: Mono, wall: WallMs, stamp_ms: u64, is_site: bool) -> bool {
         let is_possible =
-            || self.known.lock().is_some_and(|node| node.known.earliest.wall(now).0 <= wall.0 + REWIND_ABOVE_MS);
+            || self.known.lock().is_some_and(|(known, _)| known.earliest.wall(now).0 <= wall.0 + REWIND_ABOVE_MS);
         self.read_ms(wall, stamp_ms).saturating_sub(wall.0) > REWIND_ABOVE_MS
             && wall >= PLAUSIBLE_FROM
             && (!self.is_disputed.load(Acquire) || is_site && self.is_checked() && is_possible())
@@ -83,14 +75,19 @@ impl ShardTime {
     pub(crate) fn site_time(&self, term: u64, now: Mono, now_ms: u64) -> SiteTime {
         let (monotonic_ms, is_disputed) = (now.since(Mono(0)).as_millis() as u64, self.is_disputed.load(Acquire));
         let trusted = SiteTime { term, monotonic_ms, is_disputed, ..SiteTime::default() };
-        let Some(NodeTime { known, started, skipped }) = *self.known.lock() else { return trusted };
+        let Some((known, started)) = *self.known.lock() else { return trusted };
         let lead_ms = now_ms.saturating_sub(known.earliest.wall(now).0);
         let since_ms = now_ms.saturating_sub(now.since(started).as_millis() as u64);
         let unconfirmed = (lead_ms > REWIND_ABOVE_MS).then_some(UnconfirmedTime { lead_ms, since_ms });
-        SiteTime { is_provisional: !known.is_exact || unconfirmed.is_some(), unconfirmed, skipped, ..trusted }
+        SiteTime {
+            is_provisional: !known.is_exact || unconfirmed.is_some(),
+            unconfirmed,
+            skipped: known.skipped,
+            ..trusted
+        }
     }
 
-    pub(crate) fn set_known(&self, known: Option<NodeTime>) {
+    pub(crate) fn set_known(&self, known: Option<(KnownTime, Mono)>) {
         *self.known.lock() = known;
     }
 

@@ -163,7 +163,8 @@ fn a_starting_node_remembers_the_times_that_its_correction_skipped() {
         members.clocks[0].recall(known);
         members.run(&[error]);
         assert_eq!(members.run(&[error, 0, 0]), [(Synchronised, 0); 3]);
-        let skipped = members.clocks[0].status().skipped.map_or(0, |skipped| skipped.to_ms - skipped.from_ms);
+        let skipped =
+            members.clocks[0].status().known.unwrap().skipped.map_or(0, |skipped| skipped.to_ms - skipped.from_ms);
         assert!((skipped as i64 / 1000).abs_diff(seconds) < 10, "{known:?} {error}: {skipped}");
     }
 }
@@ -173,7 +174,7 @@ fn only_a_site_is_rewound_without_a_majority() {
     let (time, now_ms) = (ShardTime::default(), TRUE_US as u64 / 1000);
     time.set_trust(Some(Mono(0)), false);
     let known = KnownTime::at_least(WallOffset(TRUE_US));
-    time.set_known(Some(NodeTime { known, started: Mono(0), skipped: None }));
+    time.set_known(Some((known, Mono(0))));
     let rewinds = |wall_ms, is_site| time.needs_rewind(Mono(0), WallMs(wall_ms), now_ms + 60_000, is_site);
     assert_eq!([rewinds(now_ms, true), rewinds(now_ms, false), rewinds(now_ms - 60_000, true)], [true, false, false]);
 }

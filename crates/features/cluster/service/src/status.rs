@@ -104,7 +104,28 @@ pub fn with_diagnosis(mut status: Status, Diagnosis { mut reports, problems }: D
         summary: problem.summary.clone(),
         remedy: problem.cause.remedy().to_owned(),
     };
-    Status { problems: problems.iter().map(describe).collect(), ..status }
+    Status { problems: by_region(&status.nodes, problems.iter().map(describe).collect()), ..status }
+}
+
+/// The unreachable nodes of a region without any other become one problem.
+fn by_region(nodes: &[NodeStatus], mut problems: Vec<api::Problem>) -> Vec<api::Problem> {
+    let mut regions: BTreeMap<&str, Vec<u64>> = BTreeMap::new();
+    for node in nodes.iter().filter(|node| !node.region.is_empty() && node.role != cluster::Role::Gateway.name()) {
+        regions.entry(&node.region).or_default().push(node.id);
+    }
+    for (region, nodes) in regions {
+        let is_of_region = |it: &api::Problem| it.cause == Cause::Unreachable.name() && nodes.contains(&it.nodes[0]);
+        let first = problems.iter().position(is_of_region);
+        if let Some(at) =
+            first.filter(|_| nodes.len() > 1 && problems.iter().filter(|it| is_of_region(it)).count() == nodes.len())
+        {
+            problems.retain(|it| !is_of_region(it));
+            let summary = format!("All {} nodes of region {region} are unreachable.", nodes.len());
+            let remedy = "Repair the link to it, or start its nodes.".to_owned();
+            problems.insert(at, api::Problem { nodes, cause: Cause::Unreachable.name().to_owned(), summary, remedy });
+        }
+    }
+    problems
 }
 
 fn describe_report(Report { version, uptime_seconds, cpu_percent, disk, links, .. }: Report) -> NodeReport {
@@ -141,4 +162,19 @@ fn tls_status(node: &Node) -> TlsStatus {
 fn describe(evidence: Evidence) -> api::Evidence {
     let Evidence { state, why, value, bound, unit, by, seconds } = evidence;
     api::Evidence { state: state.name().to_owned(), why, value, bound, unit: unit.to_owned(), by, seconds }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_region_is_named_once_all_its_nodes_are_unreachable() {
+        let node = |(id, region): (u64, &str)| NodeStatus { id, region: region.into(), ..NodeStatus::default() };
+        let nodes = Vec::from_iter((1..).zip(["eu", "us", "eu", "us"]).map(node));
+        let unreachable = |id| api::Problem { nodes: vec![id], cause: "unreachable".into(), ..api::Problem::default() };
+        let found = by_region(&nodes, [1, 2, 3].map(unreachable).into());
+        assert_eq!(Vec::from_iter(found.iter().map(|problem| problem.nodes.clone())), [vec![1, 3], vec![2]]);
+        assert_eq!(found[0].summary, "All 2 nodes of region eu are unreachable.");
+    }
 }

@@ -50,7 +50,10 @@ fn faults(reports: &Reports<'_>) -> Faults {
         for (to, link) in &report.links {
             // A node that has just returned gets its links one after the other.
             let is_returning = link.state == LinkState::Down && is_new(reports, *to);
-            if let Some(cause) = cause_of(link.state).filter(|_| reports.is_running(*to) && !is_returning) {
+            let has_lost_report =
+                *from == reports.asker && link.state == LinkState::Up && !reports.by_node.contains_key(to);
+            let cause = cause_of(link.state).or((link.is_unsteady && has_lost_report).then_some(Cause::Flapping));
+            if let Some(cause) = cause.filter(|_| reports.is_running(*to) && !is_returning) {
                 let known = faults.entry([*from.min(to), *from.max(to)]).or_insert(cause);
                 *known = cause.min(*known);
             }
@@ -65,18 +68,27 @@ fn is_new(reports: &Reports<'_>, node: u64) -> bool {
 }
 
 /// The node with the most faulty links, and of those the one that most others complain of. One link or one complaint is too little.
+/// Links fail their trials one after the other, so an unsteady one supports the case against a node.
 fn most_suspect(reports: &Reports<'_>, faults: &Faults) -> Option<u64> {
     let mut counts: BTreeMap<u64, usize> = BTreeMap::new();
     faults.keys().flatten().for_each(|node| *counts.entry(*node).or_default() += 1);
     let complaints = |node| reports.links_to(node).filter(|(_, link)| cause_of(link.state).is_some()).count();
-    let suspects = counts.into_iter().map(|(node, links)| (links, complaints(node), Reverse(node)));
+    let unsteady = |node| {
+        let own = reports.by_node.get(&node).into_iter().flat_map(|report| &report.links).map(|(to, link)| (*to, link));
+        let peers =
+            own.chain(reports.links_to(node)).filter(|(_, link)| link.is_unsteady && cause_of(link.state).is_none());
+        let is_further =
+            |peer: &u64| reports.is_running(*peer) && !faults.contains_key(&[node.min(*peer), node.max(*peer)]);
+        peers.map(|(peer, _)| peer).filter(is_further).collect::<BTreeSet<_>>().len()
+    };
+    let suspects = counts.into_iter().map(|(node, links)| (links + unsteady(node), complaints(node), Reverse(node)));
     suspects.filter(|(links, complaints, _)| *links.max(complaints) >= 2).max().map(|(.., node)| node.0)
 }
 
 fn of_node(node: u64, cause: Cause) -> Problem {
     let predicate = match cause {
         Cause::LargePackets => "has links that drop large packets, as with a wrong MTU",
-        Cause::Flapping => "keeps losing its links",
+        Cause::Flapping => "keeps losing its links, or many of their packets",
         _ => "is running, but has no working link to several nodes",
     };
     Problem::of_node(node, cause, predicate)
@@ -85,7 +97,7 @@ fn of_node(node: u64, cause: Cause) -> Problem {
 fn of_link([node, peer]: [u64; 2], cause: Cause) -> Problem {
     let predicate = match cause {
         Cause::LargePackets => "drops large packets, as with a wrong MTU",
-        Cause::Flapping => "keeps breaking",
+        Cause::Flapping => "keeps breaking, or loses many packets",
         _ => "is down, although both are running",
     };
     Problem {

@@ -20,7 +20,7 @@ pub enum Cause {
     LargePackets,
     /// The process keeps dying and returning.
     Restarting,
-    /// A link keeps breaking.
+    /// A link keeps breaking, or loses many packets.
     Flapping,
     /// Two running nodes have no link.
     NoLink,
@@ -60,7 +60,7 @@ impl Cause {
             Cause::NoInodes => "Delete other files on that file system, or enlarge it.",
             Cause::DiskError => "Stop the node, repair or replace the disk, and start the node.",
             Cause::SlowDisk => "Look for other users of the disk and for throttling, or drain the node.",
-            Cause::LargePackets => "Lower the MTU of the network interface, or set net.ipv4.tcp_mtu_probing=1.",
+            Cause::LargePackets => "Lower the MTU of the network interface.",
             Cause::Restarting => "Find the cause in its log and in the kernel's, such as the OOM killer.",
             Cause::Flapping => "Look for packet loss, and for pauses of the machine.",
             Cause::NoLink => {

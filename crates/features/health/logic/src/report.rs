@@ -52,6 +52,9 @@ pub struct Link {
     /// Whether the peer answers probes, and more of them must show what is wrong.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_in_doubt: bool,
+    /// Whether it has lately broken or failed a probe.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_unsteady: bool,
     /// The median round trip of its heartbeats.
     pub round_trip_us: Option<u64>,
     /// The error on which the peer has said that it stops.
@@ -70,7 +73,7 @@ pub enum LinkState {
     Down,
     /// It stays broken, although the peer answers probes.
     OneWay,
-    /// It keeps breaking, while the peer's process stays the same.
+    /// It keeps breaking or losing probes, while the peer's process stays the same.
     Flapping,
     /// The peer's process keeps dying and returning.
     Restarting,

@@ -52,6 +52,22 @@ fn the_observer_of_two_faulty_nodes_is_not_blamed() {
 }
 
 #[test]
+fn unsteady_links_point_to_the_node_that_loses_packets() {
+    let blamed = |rows: &[&[LinkState]], unsteady: &[[u64; 2]]| {
+        let mut found = reports(rows);
+        unsteady
+            .iter()
+            .for_each(|[from, to]| found.get_mut(from).unwrap().links.get_mut(to).unwrap().is_unsteady = true);
+        Vec::from_iter(diagnose(3, &found).iter().map(|problem| (problem.cause, problem.node, problem.peer)))
+    };
+    let third = [(Cause::Flapping, 3, None)];
+    assert_eq!(blamed(&[&[Up, Up, Flapping], &[Up; 3], &[Up; 3]], &[[2, 3]]), third);
+    assert_eq!(blamed(&[&[Up; 3], &[Up; 3], &[]], &[[1, 3], [2, 3]]), third);
+    assert_eq!(blamed(&[&[], &[], &[Up; 3]], &[[3, 1], [3, 2]]), third);
+    assert_eq!(blamed(&[&[Up; 3], &[Up; 3], &[Up; 3]], &[[1, 3], [2, 3]]), [], "one pause is no fault");
+}
+
+#[test]
 fn absent_nodes() {
     check(&[&[Up; 3], &[Up; 3], &[Up; 3]], &[]);
     check(&[&[Up, Up, Interrupted], &[Up, Up, Down], &[]], &[(Cause::Unreachable, &[3])]);
@@ -72,5 +88,5 @@ fn a_cause_comes_before_its_effects() {
     assert_eq!(summaries(&found), ["Node 3 has stopped: the disk is gone.", "Node 1 suffers.", "Node 1 suffers."]);
 
     found.values_mut().for_each(|report| report.links.get_mut(&3).unwrap().state = Flapping);
-    assert_eq!(summaries(&found), ["Node 1 suffers.", "Node 3 keeps losing its links."]);
+    assert_eq!(summaries(&found), ["Node 1 suffers.", "Node 3 keeps losing its links, or many of their packets."]);
 }

@@ -34,7 +34,7 @@ impl Canary {
     }
 }
 
-/// Sends one canary, and updates the node's readiness. Returns whether it has failed.
+/// Sends one canary. Returns whether it has failed.
 pub async fn send(health: &Health) -> bool {
     let (node, began) = (&health.node, clock::now());
     let result = match choose_shard(health) {
@@ -42,16 +42,10 @@ pub async fn send(health: &Health) -> bool {
         None => None,
     };
     let has_failed = matches!(result, Some(Err(_)));
-    let (_, symptom) = {
-        let mut canary = health.canary.lock();
-        (canary.has_passed, canary.turn) = (result == Some(Ok(())), if has_failed { canary.turn + 1 } else { 0 });
-        canary.failures.record(has_failed, began);
-        canary.error = result.and_then(Result::err).unwrap_or_default();
-        canary.report(clock::now())
-    };
-    // If all nodes fail alike, taking them out of a load balancer helps no client.
-    let is_at_fault = symptom.is_some() && health.diagnose().await.reports.values().any(|report| report.has_passed);
-    *node.trials.canary_failure.lock() = symptom.filter(|_| is_at_fault).map(|it| format!("the node {}", it.text));
+    let mut canary = health.canary.lock();
+    (canary.has_passed, canary.turn) = (result == Some(Ok(())), if has_failed { canary.turn + 1 } else { 0 });
+    canary.failures.record(has_failed, began);
+    canary.error = result.and_then(Result::err).unwrap_or_default();
     has_failed
 }
 

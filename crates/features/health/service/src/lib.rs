@@ -14,6 +14,7 @@ mod canary;
 mod disk;
 mod links;
 mod outputs;
+mod readiness;
 mod streak;
 
 use cluster::Feature;
@@ -109,7 +110,9 @@ impl Health {
             return Diagnosis::default();
         }
         let gathered = self.node.calls.gather(&REPORT, &()).await.reports;
-        let reports = BTreeMap::from_iter(gathered.into_iter().map(|(node, report)| (node.0, report)));
+        let mut reports = BTreeMap::from_iter(gathered.into_iter().map(|(node, report)| (node.0, report)));
+        // A node may have become unreachable meanwhile.
+        reports.insert(self.node.id.0, self.report());
         let members = &self.node.shared.table().map.stateful_nodes().collect();
         let by_node = reports.iter().map(|(node, report)| (*node, report)).collect();
         Diagnosis { problems: Reports { asker: self.node.id.0, members, by_node }.diagnose(), reports }
@@ -128,6 +131,7 @@ impl Health {
             if self.is_supported() {
                 is_suspicious |= links::probe(&self).await;
                 is_suspicious |= canary::send(&self).await;
+                readiness::update(&self).await;
             }
             tokio::time::sleep(if is_suspicious { RETRY_INTERVAL } else { INTERVAL }).await;
         }

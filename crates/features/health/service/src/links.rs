@@ -5,8 +5,9 @@ use crate::streak::Streak;
 use diagnosis::{Link, LinkState};
 use futures_util::future::join_all;
 use host::probe::Outcome;
-use host::{LinkHistory, Node, clock};
+use host::{LinkHistory, Node, clock, tasks};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 use stdx::{Mono, NodeId, ShardId};
 
@@ -14,6 +15,8 @@ use stdx::{Mono, NodeId, ShardId};
 const ROUTINE_PROBES_MAX: usize = 6;
 /// A shorter outage is usual at a restart.
 const DOWN_MIN: Duration = Duration::from_secs(4);
+/// A peer that has answered no probe for this long may be behind a proxy that passes none.
+const ANSWER_AGE_MAX: Duration = Duration::from_secs(30);
 /// The start of an error that peers keep.
 const EXIT_REASON_CHARS_MAX: usize = 300;
 /// A peer that is still reachable so long after it announced its exit has restarted.
@@ -26,6 +29,7 @@ pub struct Links(BTreeMap<NodeId, Peer>);
 #[derive(Debug, Default)]
 struct Peer {
     probed_at: Mono,
+    answered_at: Option<Mono>,
     /// The probes that lost their large part.
     large_lost: Streak,
     /// The probes that it answered while the link was down.
@@ -68,41 +72,69 @@ impl Links {
             peer.exit.take_if(|(at, _)| history.down_for.is_none() && now.since(*at) > EXIT_TIME_MAX);
             let round_trip = node.membership.health(id, now).round_trip.filter(|_| history.down_for.is_none());
             let (state, exit_reason) = (peer.state(history, now), peer.exit.clone().map(|(_, why)| why));
+            let is_unsteady = history.is_unsteady || peer.large_lost.has_begun();
             let is_in_doubt = state == LinkState::Interrupted && peer.is_suspicious();
             (
                 id.0,
-                Link { state, is_in_doubt, round_trip_us: round_trip.map(|time| time.as_micros() as u64), exit_reason },
+                Link {
+                    state,
+                    is_in_doubt,
+                    is_unsteady,
+                    round_trip_us: round_trip.map(|time| time.as_micros() as u64),
+                    exit_reason,
+                },
             )
         };
         node.membership.others().into_iter().map(describe).collect()
     }
 
     /// The peers to probe next: those in doubt, the one that gets the canary, and those whose turn it is.
-    fn due(&mut self, node: &Node) -> Vec<NodeId> {
+    fn due(&mut self, node: &Node, now: Mono) -> Vec<NodeId> {
         let others = node.membership.others();
         self.0.retain(|id, _| others.contains(id));
         others.into_iter().for_each(|id| _ = self.0.entry(id).or_default());
         let leader = node.shared.table().shards.get(&ShardId::SYSTEM).and_then(|system| system.leader());
-        let (urgent, mut routine): (Vec<_>, Vec<_>) =
-            self.0.iter().partition(|(id, peer)| peer.is_suspicious() || Some(**id) == leader);
+        let (urgent, mut routine): (Vec<_>, Vec<_>) = self
+            .0
+            .iter()
+            .partition(|(id, peer)| peer.is_suspicious() || is_unsteady(node, **id, now) || Some(**id) == leader);
         routine.sort_by_key(|(_, peer)| peer.probed_at);
         urgent.into_iter().chain(routine.into_iter().take(ROUTINE_PROBES_MAX)).map(|(id, _)| *id).collect()
     }
 }
 
 /// One round of probes. Returns whether a link is in doubt.
-pub async fn probe(health: &Health) -> bool {
+pub async fn probe(health: &Arc<Health>) -> bool {
     let (node, began) = (&health.node, clock::now());
-    let due = health.links.lock().due(node);
-    let outcomes = join_all(due.iter().map(|peer| node.probe_link(*peer))).await;
+    let due = health.links.lock().due(node, began);
+    let probe = async |id: NodeId| (id, node.membership.alive(id), node.probe_link(id).await);
+    let outcomes = join_all(due.into_iter().map(probe)).await;
     let (mut links, now) = (health.links.lock(), clock::now());
-    for (id, outcome) in due.into_iter().zip(outcomes) {
-        let peer = links.0.entry(id).or_default();
+    for (id, was_alive, outcome) in outcomes {
+        let (peer, is_alive) = (links.0.entry(id).or_default(), node.membership.alive(id));
         peer.probed_at = began;
-        peer.large_lost.record(outcome == Outcome::LargeLost, began);
-        peer.one_way.record(outcome == Outcome::Answered && !node.membership.alive(id), began);
+        peer.large_lost.record(matches!(outcome, Outcome::LargeOverdue(_)), began);
+        peer.one_way.record(matches!(outcome, Outcome::Answered) && !is_alive, began);
+        let takes_probes = peer.answered_at.is_some_and(|at| now.since(at) < ANSWER_AGE_MAX);
+        match outcome {
+            Outcome::Answered => peer.answered_at = Some(now),
+            Outcome::LargeOverdue(arrives) => drop(tasks::spawn("late-probe", await_late(health.clone(), id, arrives))),
+            Outcome::Unanswered if was_alive && is_alive && takes_probes => node.membership.note_lost_probe(id, now),
+            Outcome::Unanswered => {}
+        }
     }
     let lossy = links.0.iter().filter(|(_, peer)| peer.large_lost.has_lasted(now));
     *node.trials.drop_large_packets.lock() = lossy.map(|(id, _)| *id).collect();
-    links.0.values().any(Peer::is_suspicious)
+    links.0.iter().any(|(id, peer)| peer.is_suspicious() || is_unsteady(node, *id, now))
+}
+
+async fn await_late(health: Arc<Health>, peer: NodeId, arrives: impl Future<Output = bool>) {
+    if arrives.await {
+        health.links.lock().0.entry(peer).and_modify(|peer| peer.large_lost = Streak::default());
+    }
+}
+
+fn is_unsteady(node: &Node, peer: NodeId, now: Mono) -> bool {
+    let history = node.membership.link_history(peer, now);
+    history.is_unsteady && history.down_for.is_none_or(|time| time < DOWN_MIN)
 }

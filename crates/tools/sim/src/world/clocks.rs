@@ -34,7 +34,10 @@ pub fn end_leap(nodes: &mut Machines, node: Option<NodeId>) {
 pub fn recall(slot: &mut Slot, seed: u64, now: Mono) -> Option<KnownTime> {
     let is_reboot = Rng::new(seed ^ slot.incarnation).one_in(2);
     let recalled = slot.disks.saved_time.map(|(at, known)| match is_reboot {
-        true => KnownTime::at_least(WallOffset::between(now, known.earliest.micros(at))),
+        true => KnownTime {
+            skipped: known.skipped,
+            ..KnownTime::at_least(WallOffset::between(now, known.earliest.micros(at)))
+        },
         false => known,
     });
     slot.has_lost_time |= slot.has_run && !recalled.is_some_and(|known| known.is_exact);
