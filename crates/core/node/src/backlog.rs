@@ -66,17 +66,19 @@ impl Streams {
 }
 
 impl ShardHandle {
-    /// Searches one more page of keys for streams. Returns whether the search can go on at once. May block on the disk.
-    pub fn search_streams(&self) -> bool {
+    /// Continues the search for streams, a page of keys at a time, while `has_time` and the table has space. May block on the disk.
+    pub fn search_streams(&self, has_time: impl Fn() -> bool) {
         let Some(local) = self.local.as_ref().filter(|_| self.layout.is_redis() && !self.is_quarantined()) else {
-            return false;
+            return;
         };
-        let mut cursor = local.streams.cursor.lock();
-        let Some(from) = cursor.clone() else { return false };
-        // The worker meets a read error too.
-        let Ok(next) = find_streams(&local.replica.read(), &from, |key| local.streams.add(key)) else { return false };
-        *cursor = next;
-        cursor.as_ref().is_some_and(|next| *next != from)
+        let (streams, mut cursor) = (&local.streams, local.streams.cursor.lock());
+        let goes_on = || has_time() && streams.known.lock().len() < STREAMS_MAX;
+        // A snapshot bypasses the caches. The worker meets a read error too.
+        let Some(Ok(snapshot)) = (cursor.is_some() && goes_on()).then(|| local.replica.snapshot()) else { return };
+        while let Some(from) = cursor.as_ref().filter(|_| goes_on()) {
+            let Ok(next) = find_streams(&snapshot, from, |key| streams.add(key)) else { return };
+            *cursor = next;
+        }
     }
 
     /// The consumer-group backlogs of the tracked streams, read from the local replica.

@@ -23,7 +23,7 @@ fn read(node: &Node) -> Vec<(String, Backlog)> {
     let (table, wall, search_until) = (node.shared.table(), clock::wall(), clock::now() + SEARCH_TIME);
     let mut all = Vec::new();
     for shard in table.serving().filter(|shard| shard.leader() == Some(node.id)) {
-        while clock::now() < search_until && shard.search_streams() {}
+        shard.search_streams(|| clock::now() < search_until);
         let namespace = table.map.namespaces.get(&shard.namespace).map_or("", |n| n.name.as_str());
         let shown =
             |backlog: Backlog| Backlog { stream: node.gateway.audit.key_name(namespace, &backlog.stream), ..backlog };
