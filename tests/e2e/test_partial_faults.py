@@ -4,6 +4,7 @@ and the runbook's step ends the fault. Each fault hits the node that evaluates t
 import ctypes
 import functools
 import itertools
+import json
 import subprocess
 import tempfile
 import threading
@@ -105,7 +106,7 @@ def test_large_packets_are_dropped(index, is_idle):
 
         scene.check_named("has links that drop large packets", begin)
         for probe in ("/readyz", "/readyz?scope=node", "/readyz?namespace=default"):
-            assert scene.system.get(index, probe)[0] == 503
+            proc.wait_for(probe, lambda probe=probe: scene.system.get(index, probe)[0] == 503)
         for other in scene.others:
             proc.wait_for("a write through another node", lambda other=other: writes(scene.system, other))
             assert scene.system.get(other, "/readyz?scope=node")[0] == 200
@@ -180,16 +181,27 @@ def test_most_packets_from_the_peers_are_lost(index):
 
 
 @in_own_network
-def test_a_kernel_that_finds_the_packet_size_raises_no_alert():
+def test_the_alert_ends_once_the_kernels_find_the_packet_size():
     with scene_of(2) as scene:
+        # A sender does not retransmit what its own filter has refused.
+        scene.check_named("has links that drop large packets", lambda: scene.drop("meta length > 1400", ["input"]))
         for machine in range(3):
             scene.on(machine, "sh", "-c", "echo 1 > /proc/sys/net/ipv4/tcp_mtu_probing")
-        scene.drop("meta length > 1400")
-        with pytest.raises(TimeoutError):
-            proc.wait_for(
-                "a verdict", lambda: ("large-packets", [3]) in problems(scene.system, 0), NAMED_SECONDS_MAX, 1
-            )
-        assert scene.system.get(2, "/readyz?scope=node")[0] == 200
+        scene.check_mended()
+
+
+@in_own_network
+def test_nodes_that_all_drop_large_packets_stay_in_the_balancer():
+    with scene_of(0) as scene:
+        for index in range(3):
+            Scene(scene.system, scene.receiver, index).drop("meta length > 1400", ["input"])
+
+        def states():
+            nodes = json.loads(scene.system.get(0, "/api/v1/status")[1])["nodes"]
+            return [link["state"] for node in nodes for link in node.get("report", {}).get("links", [])]
+
+        proc.wait_for("the verdicts", lambda: states() == ["drops-large-packets"] * 6, every=0.5)
+        assert [scene.system.get(index, "/readyz?scope=node")[0] for index in range(3)] == [200] * 3
 
 
 @contextmanager
@@ -238,7 +250,10 @@ def test_the_file_system_turns_read_only(index, is_idle, tmp_path):
         scene.check_named("(has stopped|cannot write to its disk): .*Read-only file system", begin, scene.others)
         scene.system.stop_node(index)
         run("umount", disk)
-        assert subprocess.run(["e2fsck", "-fy", image], capture_output=True, check=False).returncode <= 1
-        run("mount", "-o", "loop", image, disk)
+        # A copy, because another mount namespace may keep the failed file system alive.
+        repaired = tmp_path / "repaired"
+        run("cp", "--sparse=always", image, repaired)
+        assert subprocess.run(["e2fsck", "-fy", repaired], capture_output=True, check=False).returncode <= 1
+        run("mount", "-o", "loop", repaired, disk)
         scene.system.start_node(index)
         scene.check_mended()

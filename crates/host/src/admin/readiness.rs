@@ -19,11 +19,6 @@ pub fn unready_reasons(node: &Node) -> Vec<String> {
     let leaderless =
         table.serving().filter(|s| (s.local.is_some() || node.config.is_gateway()) && s.leader().is_none());
     reasons.extend(leaderless.map(|s| format!("{} has no known leader", s.id)));
-    let lossy = node.trials.drop_large_packets.lock().clone();
-    if !lossy.is_empty() && table.map.shards.values().any(|shard| !has_majority(shard, |id| reaches(node, NodeId(id))))
-    {
-        reasons.extend(lossy.into_iter().map(|peer| format!("the link to {peer} drops large packets")));
-    }
     if reasons.is_empty() {
         reasons = node.replicas.missed_while_down(&node.membership);
     }
@@ -57,10 +52,10 @@ pub fn obstacle(node: &Node, table: &RouteTable, shard: &ShardHandle) -> Option<
     (!shard.leader().is_some_and(|id| reaches(node, id))).then_some("has no reachable leader")
 }
 
-/// Whether requests of any size get to a node, which may be this one.
+/// Whether heartbeats come from a node, which may be this one.
 #[must_use]
 pub fn reaches(node: &Node, id: NodeId) -> bool {
-    id == node.id || (node.membership.alive(id) && !node.trials.drop_large_packets.lock().contains(&id))
+    id == node.id || node.membership.alive(id)
 }
 
 /// During a move, a majority of the old or of the new replicas is enough.

@@ -1,7 +1,7 @@
 //! Link probes: a connection to a peer port that exchanges a small message, and then a full-sized packet in each direction.
 //!
 //! ```text
-//!   → PREAMBLE, size (u16, big-endian)      ← one byte      → size bytes      ← size bytes
+//!   → PREAMBLE, size (u16, big-endian)      ← one byte      ⇄ size bytes each way      ← one byte
 //! ```
 //!
 //! A probe has its own connection, because a lost packet blocks all that follows it. It is plain text, because a TLS handshake has large
@@ -23,6 +23,8 @@ const SIZE_MAX: u16 = 9_216;
 const STEP_LIMIT: Duration = Duration::from_secs(2);
 /// The large exchange gets this many times the duration of the small one in addition, for slow links and busy machines.
 const LARGE_ALLOWANCE: u32 = 4;
+/// Keeps the small answer out of the large one's packet.
+const SEPARATION: Duration = Duration::from_millis(20);
 /// How long the answering end keeps the connection.
 const ANSWER_LIMIT: Duration = Duration::from_secs(10);
 
@@ -50,8 +52,11 @@ pub(crate) async fn send(address: &str) -> Outcome {
         }
     };
     let Ok((mut socket, mut block)) = connect(address, STEP_LIMIT, greet).await else { return Outcome::Unanswered };
-    let mut exchange =
-        Box::pin(async move { socket.write_all(&block).await.is_ok() && socket.read_exact(&mut block).await.is_ok() });
+    let mut exchange = Box::pin(async move {
+        socket.write_all(&block).await.is_ok()
+            && socket.read_exact(&mut block).await.is_ok()
+            && socket.read_u8().await.is_ok()
+    });
     match timeout(STEP_LIMIT + LARGE_ALLOWANCE * began.elapsed(), &mut exchange).await {
         Ok(true) => Outcome::Answered,
         Ok(false) => Outcome::Unanswered,
@@ -71,9 +76,10 @@ pub(crate) async fn answer(mut socket: impl tokio::io::AsyncRead + tokio::io::As
         if preamble.to_be_bytes() == PREAMBLE && size <= SIZE_MAX {
             let mut block = vec![0; size.into()];
             socket.write_u8(PREAMBLE[0]).await?;
-            socket.read_exact(&mut block).await?;
-            block.fill(0);
+            tokio::time::sleep(SEPARATION).await;
             socket.write_all(&block).await?;
+            socket.read_exact(&mut block).await?;
+            socket.write_u8(0).await?;
         }
         io::Result::Ok(())
     };

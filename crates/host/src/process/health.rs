@@ -177,7 +177,7 @@ impl Membership {
             let why: Vec<String> = self.evidence(id, clock::now()).into_iter().map(|evidence| evidence.why).collect();
             tracing::warn!(
                 event = "node-impaired",
-                why = why.join("; "),
+                why = if why.is_empty() { "it fails its trials".to_owned() } else { why.join("; ") },
                 "this node is impaired, and hands over its shards"
             );
         } else {

@@ -7,7 +7,7 @@ use node::{ClockState, ClockStatus, KnownTime};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
-use stdx::Mono;
+use stdx::{Mono, WallOffset};
 
 /// Synchronised clocks differ by milliseconds. One that is off by this much is wrong.
 const SKEW_SECONDS_MAX: f64 = 2.0;
@@ -57,18 +57,19 @@ impl Membership {
 
 /// Saves what the node knows of the time whenever that changes, and at intervals.
 pub(super) async fn keep_time_saved(node: Arc<Node>) {
-    let mut saved: Option<(Mono, KnownTime)> = None;
+    let mut saved: Option<(Mono, KnownTime, WallOffset)> = None;
     while !node.config.is_gateway() {
-        let (now, known) = (clock::now(), node.membership.clock().known);
+        let (now, ClockStatus { known, machine, .. }) = (clock::now(), node.membership.clock());
+        let is_near = |a: WallOffset, b: WallOffset| Duration::from_micros(a.0.abs_diff(b.0)) <= SAVED_STEP_MIN;
         let is_saved = |known: &KnownTime| {
-            saved.is_some_and(|(at, saved)| {
-                let offset_us = |time: &KnownTime| time.estimate.unwrap_or(time.earliest).0;
-                let step = Duration::from_micros(offset_us(&saved).abs_diff(offset_us(known)));
-                now.since(at) < SAVE_INTERVAL && saved.is_exact == known.is_exact && step <= SAVED_STEP_MIN
+            saved.is_some_and(|(at, saved, saved_machine)| {
+                let offset = |time: &KnownTime| time.estimate.unwrap_or(time.earliest);
+                let is_same = is_near(offset(&saved), offset(known)) && is_near(saved_machine, machine);
+                now.since(at) < SAVE_INTERVAL && saved.is_exact == known.is_exact && is_same
             })
         };
         if let Some(known) = known.filter(|known| !is_saved(known)) {
-            saved = Some((now, known));
+            saved = Some((now, known, machine));
             let directory = node.config.data_dir.clone();
             tasks::blocking(move || save(&directory, known, now)).await;
         }

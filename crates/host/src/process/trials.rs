@@ -3,14 +3,11 @@
 use crate::Node;
 use crate::net::probe::{self, Outcome};
 use parking_lot::Mutex;
-use std::collections::BTreeSet;
 use stdx::NodeId;
 
 /// The results of trials that decide readiness.
 #[derive(Debug, Default)]
 pub struct Trials {
-    /// The peers whose links drop large packets.
-    pub drop_large_packets: Mutex<BTreeSet<NodeId>>,
     /// Why this node should neither serve nor lead. Set only while another node is known to be better.
     pub failure: Mutex<Option<String>>,
 }

@@ -253,6 +253,9 @@ pub fn diagnose(client: &Client, error: &ClientError) -> Option<String> {
         403 if matches!(error, ClientError::Api(error) if error.message.contains("you manage") || error.message.contains("not manage")) => {
             "`polder user whoami` lists the namespaces that you manage; a role of yours can name only those, and no right but `manage`"
         }
+        403 if matches!(error, ClientError::Api(error) if error.message.contains("with this credential")) => {
+            "have an admin of the cluster issue a new password or token"
+        }
         403 if matches!(error, ClientError::Api(_)) => {
             "log in as a user with that right, or have an admin grant it: `polder user`"
         }

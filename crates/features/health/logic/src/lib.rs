@@ -20,6 +20,8 @@ pub use report::{DiskSpace, Link, LinkState, Report, Symptom};
 
 use std::collections::{BTreeMap, BTreeSet};
 
+const NO_REPORT: &str = "sends heartbeats, but no metrics: it is overloaded, or its links lose packets";
+
 /// The reports that one node has gathered.
 #[derive(Clone, Debug)]
 pub struct Reports<'a> {
@@ -44,10 +46,11 @@ impl Reports<'_> {
             let symptoms = report.symptoms.iter().filter(|symptom| symptom.cause != Cause::Canary || !has_faulty_link);
             problems.extend(symptoms.map(|symptom| Problem::of_node(*node, symptom.cause, &symptom.text)));
         }
-        let linked = self.by_node.get(&self.asker).into_iter().flat_map(|report| &report.links);
-        let silent = linked.filter(|(node, link)| link.state == LinkState::Up && !self.by_node.contains_key(node));
-        let silent = silent.map(|(node, _)| *node).filter(|node| !blamed.contains(node));
-        problems.extend(silent.map(|node| Problem::of_node(node, Cause::NoReport, "sends heartbeats, but no metrics")));
+        let links = self.by_node.values().flat_map(|report| &report.links);
+        let silent = links.filter(|(_, link)| link.is_silent).map(|(node, _)| *node);
+        let silent =
+            BTreeSet::from_iter(silent.filter(|node| !blamed.contains(node) && !self.by_node.contains_key(node)));
+        problems.extend(silent.into_iter().map(|node| Problem::of_node(node, Cause::NoReport, NO_REPORT)));
         problems.sort_by_key(|problem| (problem.cause, problem.node));
         problems
     }

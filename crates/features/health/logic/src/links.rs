@@ -52,7 +52,8 @@ fn faults(reports: &Reports<'_>) -> Faults {
             let is_returning = link.state == LinkState::Down && is_new(reports, *to);
             let has_lost_report =
                 *from == reports.asker && link.state == LinkState::Up && !reports.by_node.contains_key(to);
-            let cause = cause_of(link.state).or((link.is_unsteady && has_lost_report).then_some(Cause::Flapping));
+            let cause = cause_of(link.state)
+                .or((link.is_unsteady && !link.is_in_doubt && has_lost_report).then_some(Cause::Flapping));
             if let Some(cause) = cause.filter(|_| reports.is_running(*to) && !is_returning) {
                 let known = faults.entry([*from.min(to), *from.max(to)]).or_insert(cause);
                 *known = cause.min(*known);

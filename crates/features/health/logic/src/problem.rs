@@ -68,7 +68,9 @@ impl Cause {
             }
             Cause::Isolated => "Repair its network, or start the other nodes.",
             Cause::Unreachable => "Start the node, or repair its network.",
-            Cause::Canary | Cause::NoReport => "Look for overload in `polder top`. Without it, restart the node.",
+            Cause::Canary | Cause::NoReport => {
+                "Look for packet loss, and for overload in `polder top`. Without either, restart the node."
+            }
             Cause::LogStalled => "Restart the program that reads its standard error.",
             Cause::Other => "Ask a node of the newest release.",
         }

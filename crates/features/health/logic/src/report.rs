@@ -55,6 +55,9 @@ pub struct Link {
     /// Whether it has lately broken or failed a probe.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_unsteady: bool,
+    /// Whether the peer keeps answering probes and heartbeats, but no request for its report.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_silent: bool,
     /// The median round trip of its heartbeats.
     pub round_trip_us: Option<u64>,
     /// The error on which the peer has said that it stops.

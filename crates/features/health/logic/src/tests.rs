@@ -71,7 +71,10 @@ fn unsteady_links_point_to_the_node_that_loses_packets() {
 fn absent_nodes() {
     check(&[&[Up; 3], &[Up; 3], &[Up; 3]], &[]);
     check(&[&[Up, Up, Interrupted], &[Up, Up, Down], &[]], &[(Cause::Unreachable, &[3])]);
-    check(&[&[Up; 3], &[Up; 3], &[]], &[(Cause::NoReport, &[3])]);
+    let mut late = reports(&[&[Up; 3], &[Up; 3], &[]]);
+    assert_eq!(diagnose(3, &late), [], "one late report is no fault");
+    late.get_mut(&2).unwrap().links.get_mut(&3).unwrap().is_silent = true;
+    assert_eq!(Vec::from_iter(diagnose(3, &late).iter().map(|it| (it.cause, it.node))), [(Cause::NoReport, 3)]);
     check(&[&[Up, Down], &[]], &[(Cause::Unreachable, &[2])]);
     let alone = [(Cause::Isolated, &[1][..]), (Cause::Unreachable, &[2]), (Cause::Unreachable, &[3])];
     check(&[&[Up, Down, Down], &[], &[]], &alone);

@@ -1,7 +1,7 @@
 //! Probes the links, and derives their states.
 
-use crate::Health;
 use crate::streak::Streak;
+use crate::{Health, REPORT};
 use diagnosis::{Link, LinkState};
 use futures_util::future::join_all;
 use host::probe::Outcome;
@@ -34,12 +34,14 @@ struct Peer {
     large_lost: Streak,
     /// The probes that it answered while the link was down.
     one_way: Streak,
+    /// The probes that it answered, while it did not answer for its report.
+    silent: Streak,
     exit: Option<(Mono, String)>,
 }
 
 impl Peer {
     fn is_suspicious(&self) -> bool {
-        self.large_lost.has_begun() || self.one_way.has_begun()
+        self.large_lost.has_begun() || self.one_way.has_begun() || self.silent.has_begun()
     }
 
     fn state(&self, history: LinkHistory, now: Mono) -> LinkState {
@@ -73,13 +75,18 @@ impl Links {
             let round_trip = node.membership.health(id, now).round_trip.filter(|_| history.down_for.is_none());
             let (state, exit_reason) = (peer.state(history, now), peer.exit.clone().map(|(_, why)| why));
             let is_unsteady = history.is_unsteady || peer.large_lost.has_begun();
-            let is_in_doubt = state == LinkState::Interrupted && peer.is_suspicious();
+            let is_in_doubt = match state {
+                LinkState::Interrupted => peer.is_suspicious(),
+                _ => state == LinkState::Up && peer.large_lost.has_begun(),
+            };
+            let is_silent = state == LinkState::Up && peer.silent.has_lasted(now);
             (
                 id.0,
                 Link {
                     state,
                     is_in_doubt,
                     is_unsteady,
+                    is_silent,
                     round_trip_us: round_trip.map(|time| time.as_micros() as u64),
                     exit_reason,
                 },
@@ -107,12 +114,18 @@ impl Links {
 pub async fn probe(health: &Arc<Health>) -> bool {
     let (node, began) = (&health.node, clock::now());
     let due = health.links.lock().due(node, began);
-    let probe = async |id: NodeId| (id, node.membership.alive(id), node.probe_link(id).await);
+    let probe = async |id: NodeId| {
+        let (was_alive, outcome) = (node.membership.alive(id), node.probe_link(id).await);
+        let limit = 2 * node.config.raft.election_timeout;
+        let is_asked = was_alive && matches!(outcome, Outcome::Answered);
+        (id, was_alive, is_asked && node.calls.call_node(id, &REPORT, &(), limit).await.is_none(), outcome)
+    };
     let outcomes = join_all(due.into_iter().map(probe)).await;
     let (mut links, now) = (health.links.lock(), clock::now());
-    for (id, was_alive, outcome) in outcomes {
+    for (id, was_alive, is_silent, outcome) in outcomes {
         let (peer, is_alive) = (links.0.entry(id).or_default(), node.membership.alive(id));
         peer.probed_at = began;
+        peer.silent.record(is_silent && is_alive, began);
         peer.large_lost.record(matches!(outcome, Outcome::LargeOverdue(_)), began);
         peer.one_way.record(matches!(outcome, Outcome::Answered) && !is_alive, began);
         let takes_probes = peer.answered_at.is_some_and(|at| now.since(at) < ANSWER_AGE_MAX);
@@ -123,8 +136,6 @@ pub async fn probe(health: &Arc<Health>) -> bool {
             Outcome::Unanswered => {}
         }
     }
-    let lossy = links.0.iter().filter(|(_, peer)| peer.large_lost.has_lasted(now));
-    *node.trials.drop_large_packets.lock() = lossy.map(|(id, _)| *id).collect();
     links.0.iter().any(|(id, peer)| peer.is_suspicious() || is_unsteady(node, *id, now))
 }
 

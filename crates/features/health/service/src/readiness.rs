@@ -7,12 +7,23 @@ use diagnosis::{Cause, LinkState, Report};
 pub async fn update(health: &Health) {
     let (node, own) = (&health.node, health.report());
     let failure = own_failure(health, &own);
-    let is_known = node.trials.failure.lock().is_some();
-    // The reports that have shown it may no longer arrive.
-    let is_at_fault = failure.is_some()
-        && (is_known
-            || health.diagnose().await.reports.values().any(|it| it.has_passed && own_failure(health, it).is_none()));
+    let mut is_at_fault = failure.is_some();
+    if is_at_fault {
+        let mut others = health.diagnose().await.reports;
+        others.remove(&node.id.0);
+        // While no report arrives, the last verdict stands.
+        let was_at_fault = others.is_empty() && node.trials.failure.lock().is_some();
+        is_at_fault = was_at_fault || others.values().any(|report| is_better(health, report));
+    }
     *node.trials.failure.lock() = failure.filter(|_| is_at_fault);
+}
+
+/// Links fail their trials one after the other, so a node must also have one that is not even in doubt.
+fn is_better(health: &Health, report: &Report) -> bool {
+    let mut links = report.links.iter().filter(|(to, _)| **to != health.node.id.0).peekable();
+    let has_steady_link =
+        links.peek().is_none() || links.any(|(_, link)| link.state == LinkState::Up && !link.is_unsteady);
+    has_steady_link && own_failure(health, report).is_none() && report.has_passed
 }
 
 fn own_failure(health: &Health, report: &Report) -> Option<String> {
