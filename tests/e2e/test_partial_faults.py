@@ -112,9 +112,9 @@ def test_large_packets_are_dropped(index, is_idle):
             assert scene.system.get(other, "/readyz?scope=node")[0] == 200
             for probe in ("/readyz", "/readyz?namespace=cluster"):
                 proc.wait_for(probe, lambda other=other, probe=probe: scene.system.get(other, probe)[0] == 200)
+        assert {body["fingerprint"] for body in scene.receiver.bodies()} == {scene.alert}
         scene.on(index, "ip", "link", "set", "eth0", "mtu", 1380)
         scene.check_mended()
-        assert {body["fingerprint"] for body in scene.receiver.bodies()} == {scene.alert}
 
 
 @each_node

@@ -81,11 +81,11 @@ async fn serve(
     latest: &Latest,
     witness: Option<Arc<Witness>>,
 ) -> Result<(), LinkError> {
-    detect_dead_host(stream.socket(), dead_host_timeout(node.config.raft.election_timeout))?;
     if is_probe(&stream).await? {
         probe::answer(stream).await;
         return Ok(());
     }
+    detect_dead_host(stream.socket(), dead_host_timeout(node.config.raft.election_timeout))?;
     let mut buffer = BytesMut::new();
     let theirs = match read_hello(&mut stream, &mut buffer).await {
         // A port check, or a peer that got through on another address of this node first.
