@@ -175,7 +175,8 @@ def test_most_packets_from_the_peers_are_lost(index):
         proc.wait_for("the alert", lambda: scene.receiver.statuses(scene.alert))
         proc.wait_for("the cause", lambda: problems(scene.system, scene.others[0]) == [("flapping", [index + 1])])
         proc.wait_for("the verdict", lambda: b"lose packets" in scene.system.get(index, "/readyz?scope=node")[1])
-        print([body["summary"] for body in scene.receiver.bodies()])
+        with pytest.raises(TimeoutError):
+            proc.wait_for("a lapse", lambda: scene.system.get(index, "/readyz?scope=node")[0] == 200, 15, every=0.2)
         scene.heal()
         scene.check_mended()
 
@@ -202,6 +203,7 @@ def test_nodes_that_all_drop_large_packets_stay_in_the_balancer():
 
         proc.wait_for("the verdicts", lambda: states() == ["drops-large-packets"] * 6, every=0.5)
         assert [scene.system.get(index, "/readyz?scope=node")[0] for index in range(3)] == [200] * 3
+        assert problems(scene.system, 0) == [("large-packets", [node]) for node in (1, 2, 3)]
 
 
 @contextmanager

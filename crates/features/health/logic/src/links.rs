@@ -12,9 +12,15 @@ pub(crate) fn diagnose(reports: &Reports<'_>) -> Vec<Problem> {
     let blamed: BTreeSet<u64> = problems.iter().map(|problem| problem.node).collect();
     let mut faults = faults(reports);
     faults.retain(|ends, _| !ends.iter().any(|end| blamed.contains(end)));
+    if let Some(cause) = common_cause(reports, &faults) {
+        let like_all =
+            |node: &u64| Problem::of_node(*node, cause, &format!("{}, like all other nodes", predicate(cause)));
+        problems.extend(reports.members.iter().map(like_all));
+        faults.retain(|ends, _| !ends.iter().any(|end| reports.members.contains(end)));
+    }
     while let Some(node) = most_suspect(reports, &faults) {
         let (own, rest): (Faults, Faults) = faults.into_iter().partition(|(ends, _)| ends.contains(&node));
-        problems.extend(own.into_values().min().map(|cause| of_node(node, cause)));
+        problems.extend(own.into_values().min().map(|cause| Problem::of_node(node, cause, predicate(cause))));
         faults = rest;
     }
     problems.extend(faults.into_iter().map(|(ends, cause)| of_link(ends, cause)));
@@ -86,13 +92,22 @@ fn most_suspect(reports: &Reports<'_>, faults: &Faults) -> Option<u64> {
     suspects.filter(|(links, complaints, _)| *links.max(complaints) >= 2).max().map(|(.., node)| node.0)
 }
 
-fn of_node(node: u64, cause: Cause) -> Problem {
-    let predicate = match cause {
+/// The cause, if all links between the members are faulty, and others complain of each member.
+fn common_cause(reports: &Reports<'_>, faults: &Faults) -> Option<Cause> {
+    let members = reports.members;
+    let causes =
+        faults.iter().filter(|(ends, _)| ends.iter().all(|end| members.contains(end))).map(|(_, cause)| *cause);
+    let is_accused = |node: &u64| reports.links_to(*node).any(|(_, link)| cause_of(link.state).is_some());
+    let is_all = members.len() > 2 && 2 * causes.clone().count() == members.len() * (members.len() - 1);
+    causes.min().filter(|_| is_all && members.iter().all(is_accused))
+}
+
+fn predicate(cause: Cause) -> &'static str {
+    match cause {
         Cause::LargePackets => "has links that drop large packets, as with a wrong MTU",
         Cause::Flapping => "keeps losing its links, or many of their packets",
         _ => "is running, but has no working link to several nodes",
-    };
-    Problem::of_node(node, cause, predicate)
+    }
 }
 
 fn of_link([node, peer]: [u64; 2], cause: Cause) -> Problem {

@@ -68,6 +68,14 @@ fn unsteady_links_point_to_the_node_that_loses_packets() {
 }
 
 #[test]
+fn a_fault_of_all_links_names_all_nodes() {
+    let (row, cause): (&[_], _) = (&[DropsLargePackets; 3], Cause::LargePackets);
+    let all = [(cause, &[1][..]), (cause, &[2]), (cause, &[3])];
+    check(&[row, row, row], &all);
+    check(&[row, &[], row], &all);
+}
+
+#[test]
 fn absent_nodes() {
     check(&[&[Up; 3], &[Up; 3], &[Up; 3]], &[]);
     check(&[&[Up, Up, Interrupted], &[Up, Up, Down], &[]], &[(Cause::Unreachable, &[3])]);

@@ -10,9 +10,10 @@ pub async fn update(health: &Health) {
     let mut is_at_fault = failure.is_some();
     if is_at_fault {
         let mut others = health.diagnose().await.reports;
-        others.remove(&node.id.0);
-        // While no report arrives, the last verdict stands.
-        let was_at_fault = others.is_empty() && node.trials.failure.lock().is_some();
+        others.retain(|id, _| *id != node.id.0 && !node.shared.table().map.is_gateway(*id));
+        // A verdict stands until the others are seen to fail too.
+        let fail_alike = !others.is_empty() && others.values().all(|report| own_failure(health, report).is_some());
+        let was_at_fault = node.trials.failure.lock().is_some() && !fail_alike;
         is_at_fault = was_at_fault || others.values().any(|report| is_better(health, report));
     }
     *node.trials.failure.lock() = failure.filter(|_| is_at_fault);
@@ -34,8 +35,9 @@ fn own_failure(health: &Health, report: &Report) -> Option<String> {
     let has_sites = map.namespaces.values().any(|namespace| namespace.sites.is_some());
     let links = report.links.iter().filter(|(to, _)| !map.is_gateway(**to) && (is_near(**to) || !has_sites));
     let is_faulty = |state| matches!(state, LinkState::Flapping | LinkState::DropsLargePackets);
-    let (all, faulty) = (links.clone().count(), links.filter(|(_, link)| is_faulty(link.state)).count());
-    if faulty >= 2 && 2 * faulty > all {
+    let faulty = links.clone().filter(|(_, link)| link.is_unsteady || is_faulty(link.state)).count();
+    let (all, is_confirmed) = (links.clone().count(), links.clone().any(|(_, link)| is_faulty(link.state)));
+    if is_confirmed && faulty >= 2 && 2 * faulty > all {
         return Some(format!("{faulty} of the node's {all} links keep breaking or lose packets"));
     }
     report
