@@ -302,6 +302,7 @@ def _faults(report, system, mounts, hook, manager):
     first = evaluator(system)
     victims = [first, (first + 1) % 3]
     names = ["shard-unavailable", "shard-under-replicated", *(f"node-down/n{victim + 1}" for victim in victims)]
+    names.append(f"node-degraded/n{(first + 2) % 3 + 1}")
     with episode(report, system, receivers, "the majority is lost", names) as fired:
         system.kill_nodes(victims)
         fired()
@@ -311,7 +312,7 @@ def _faults(report, system, mounts, hook, manager):
         system.wait_ready()
 
     ids = [body["id"] for body in hook.bodies()]
-    report.equal("no notification is repeated", (len(ids), len(set(ids))), (14, 14))
+    report.equal("no notification is repeated", (len(ids), len(set(ids))), (16, 16))
     report.equal("nothing stays active in Alertmanager", manager.active(), [])
 
 
