@@ -14,7 +14,7 @@ groups:
 
       - alert: PolderNodeDegraded
         expr: >-
-          max by (job, instance) (polder_node_fault{cause!="log-stalled"})
+          max by (job, instance) (polder_node_fault{cause!="log-stalled"}) > 0
           or count by (job, instance) (polder_node_link_state{state=~"drops-large-packets|flapping|one-way"}) >= 2
         labels:
           severity: critical
@@ -226,7 +226,7 @@ groups:
           runbook_url: docs/runbooks.md#task-failed
 
       - alert: PolderLogStalled
-        expr: max by (job, instance) (polder_node_fault{cause="log-stalled"})
+        expr: max by (job, instance) (polder_node_fault{cause="log-stalled"}) > 0
         labels:
           severity: warning
         annotations:

@@ -45,7 +45,7 @@ tests:
     interval: 1m
     input_series:
       - series: 'polder_node_fault{job="polder", instance="a", cause="log-stalled"}'
-        values: '_x10 1x10'
+        values: '0x9 1x10'
     alert_rule_test:
       - {alertname: PolderLogStalled, eval_time: 9m, exp_alerts: []}
       - alertname: PolderLogStalled

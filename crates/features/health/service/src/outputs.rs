@@ -10,8 +10,8 @@ use telemetry::Registry;
 pub fn collect(health: &Health, metrics: &mut Registry) {
     let report = health.report();
     let mut faults = metrics.gauges("polder_node_fault", "1 for each fault that this node's trials have found in it.");
-    for symptom in &report.symptoms {
-        faults.set(&[("cause", symptom.cause.name())], true);
+    for cause in [Cause::NoInodes, Cause::DiskError, Cause::SlowDisk, Cause::Canary, Cause::LogStalled] {
+        faults.set(&[("cause", cause.name())], report.symptoms.iter().any(|symptom| symptom.cause == cause));
     }
     let mut links = metrics.gauges("polder_node_link_state", "1 for the state of this node's link to each other node.");
     for (node, link) in &report.links {
