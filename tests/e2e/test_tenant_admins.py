@@ -400,6 +400,12 @@ def test_it_cannot_undo_a_locked_hold(world: World, tmp_path: Path, reach: str) 
             status, answer = system.call("POST", path, body, admin)
             assert status == 409 and "legal_hold" in str(answer), answer
         assert system.script(f"namespace delete {name} --yes", admin)[0] != 0
+        system.polder(f"user create {name}-own-admin --role {name}-admins --no-password", admin)
+        for user in (admin, f"{name}-own-admin"):
+            for setting in ("MAXMEMORY 1", "maxmemory-samples 5 maxmemory-policy allkeys-lru"):
+                assert f"legal hold {hold}" in str(system.redis(name, f"CONFIG SET {setting}", user=user))
+        assert system.redis(name, "CONFIG SET maxmemory 0 maxmemory-policy noeviction", user=admin) == ["OK"]
+        assert system.redis(name, "CONFIG SET maxmemory 1gb") == ["OK"]
         assert system.keys(name) == {"user:7", "note", "memo"}
 
         system.ok("POST", "/privacy/tags", tags[1] | {"remove": True}, admin)
@@ -415,6 +421,7 @@ def test_it_cannot_undo_a_locked_hold(world: World, tmp_path: Path, reach: str) 
     finally:
         system.polder(f"privacy hold remove {hold}")
     system.polder(f"privacy retention set {name} * 1h", admin)
+    assert system.redis(name, "CONFIG SET maxmemory-policy allkeys-lru", user=admin) == ["OK"]
 
 
 @pytest.mark.parametrize("source", ["uncounted", "counted", "etcd"])

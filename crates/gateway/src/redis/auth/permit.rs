@@ -37,6 +37,15 @@ fn reach(command: &Command) -> Reach {
     }
 }
 
+/// Whether a `CONFIG SET` could begin to evict keys.
+fn enables_eviction(command: &Command) -> bool {
+    let enables = |pair: &[Bytes], name: &str, off: &str| {
+        pair[0].eq_ignore_ascii_case(name.as_bytes()) && !pair[1].eq_ignore_ascii_case(off.as_bytes())
+    };
+    let mut pairs = command.args[2..].chunks_exact(2);
+    pairs.any(|pair| enables(pair, "maxmemory", "0") || enables(pair, "maxmemory-policy", "noeviction"))
+}
+
 impl Login {
     fn check(&self, command: &Command, auth_required: bool) -> Result<(), Denied> {
         let (spec, words) = (command.spec, &command.args[..]);
@@ -104,6 +113,23 @@ impl Requester {
             return Err(NEEDS_ADMIN);
         }
         Ok(())
+    }
+
+    /// Checks the arguments of a permitted `CONFIG SET`. A tenant's admin can create users, so a locked hold binds all that it could manage.
+    ///
+    /// # Errors
+    /// The reply to send instead.
+    pub(crate) fn permit_settings(&self, command: &Command, cx: Context<'_>) -> Result<(), Reply> {
+        let Some(login) = &self.login else { return Err(NO_AUTH) };
+        let Some((id, _)) = cx.table.map.privacy.locked_hold(&self.namespace.state.name) else { return Ok(()) };
+        let is_tenants = login.user.owner().is_some() || login.user.tenant().is_some();
+        if !enables_eviction(command) || !is_tenants || login.user.is_admin() {
+            return Ok(());
+        }
+        self.log_denial("command", false, command.spec.name.as_bytes(), &login.user.name, cx);
+        let why =
+            format!("NOPERM a tenant cannot set a memory limit or an evicting policy under the locked legal hold {id}");
+        Err(Reply::Error(why.into()))
     }
 
     pub(super) fn log_denial(&self, reason: &'static str, in_multi: bool, object: &[u8], user: &[u8], cx: Context<'_>) {

@@ -125,11 +125,14 @@ impl ConnectionState {
                 let request = || shard().map(|shard| self.request(shard.id, Work::Single(command.clone()), cx));
                 commands::config_get(&self.who.namespace, command, request, cx)
             }
-            "config|set" => match commands::config_set(&self.who.namespace, command, cx) {
-                Ok(Some(for_shards)) => self.configure_shards(for_shards, cx),
-                Ok(None) => Action::Reply(Reply::OK),
-                Err(reply) => Action::Reply(reply),
-            },
+            "config|set" => {
+                let permitted = self.who.permit_settings(command, cx);
+                match permitted.and_then(|()| commands::config_set(&self.who.namespace, command, cx)) {
+                    Ok(Some(for_shards)) => self.configure_shards(for_shards, cx),
+                    Ok(None) => Action::Reply(Reply::OK),
+                    Err(reply) => Action::Reply(reply),
+                }
+            }
             "config|resetstat" => {
                 self.flush_stats(cx.gateway);
                 cx.gateway.reset_stats(cx.table);
