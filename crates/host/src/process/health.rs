@@ -102,7 +102,7 @@ impl Evidence {
     fn measured(state: NodeState, what: &str, value: f64, bound: f64, unit: &'static str) -> Evidence {
         // One decimal place is enough, in JSON too.
         let [value, bound] = [value, bound].map(|figure| (figure * 10.0).round() / 10.0);
-        let why = format!("{what} {value} {unit} (bound {bound})");
+        let why = format!("{what} {value} {unit} (bound {bound} {unit})");
         Evidence { value: Some(value), bound: Some(bound), unit, ..Evidence::described(state, why) }
     }
 

@@ -197,14 +197,14 @@ s3     cluster    none    1     1       1        n1 n2
     fn says_what_is_wrong_with_a_node_and_who_says_so() {
         let body = r#"{"node": 1, "nodes": [{"id": 1, "state": "alive", "alive": true},
             {"id": 2, "state": "slow", "alive": true, "evidence": [
-                {"state": "slow", "why": "a round trip to it takes 80 ms (bound 50)", "by": [1, 3], "seconds": 75},
-                {"state": "draining", "why": "it still holds 3 replicas (bound 0)"}]}]}"#;
+                {"state": "slow", "why": "a round trip to it takes 80 ms (bound 50 ms)", "by": [1, 3], "seconds": 75},
+                {"state": "draining", "why": "it still holds 3 replicas (bound 0 replicas)"}]}]}"#;
         let shown = render(&Status::parse(body).unwrap(), false);
         for line in [
             "n1    alive ",
             "n2    slow ",
-            "n2 is slow: a round trip to it takes 80 ms (bound 50), by n1 n3 for 1m 15s",
-            "n2 is draining: it still holds 3 replicas (bound 0), by the cluster map",
+            "n2 is slow: a round trip to it takes 80 ms (bound 50 ms), by n1 n3 for 1m 15s",
+            "n2 is draining: it still holds 3 replicas (bound 0 replicas), by the cluster map",
         ] {
             assert!(shown.lines().any(|shown| shown.starts_with(line)), "{line}\nis not in\n{shown}");
         }
