@@ -165,6 +165,7 @@ def test_the_ends_of_one_lossy_link_stay_ready_and_stop_leading():
         end = time.monotonic() + 45
         while time.monotonic() < end:
             assert [system.get(index, "/readyz")[0] for index in range(3)] == [200] * 3
+            assert {shard["leader"] for shard in shards(system, 0)} == {1}
             time.sleep(0.1)
         scene.heal()
         proc.wait_for("the shards' return", lambda: leaders() == {1, 2, 3}, 180)
@@ -205,6 +206,13 @@ def test_a_loss_that_tcp_hides_is_named_for_as_long_as_it_lasts(index):
             assert problems(scene.system, scene.others[0]) == [("flapping", [index + 1])]
             time.sleep(1)
         scene.heal()
+
+        def has_ended():
+            found = problems(scene.system, scene.others[0])
+            assert found in ([], [("flapping", [index + 1])])
+            return not found
+
+        proc.wait_for("the fault's end", has_ended, 90, every=0.2)
         scene.check_mended()
 
 

@@ -54,7 +54,7 @@ pub(crate) use process::STALL_LIMIT;
 pub use process::{
     AdminOutcome, AuditLog, Call, Calls, DiskUse, End, Evidence, Gathered, HEADROOM_MIN_BYTES, Json, Lifecycle,
     LinkHistory, LogSampler, Membership, Memory, Node, NodeState, Notice, PendingEvent, ReplicationLag, Step,
-    WorkerInbox, admin_outcome, cache_bytes, first_request, large_write_bytes, system_event, users_in,
+    TrialVerdict, WorkerInbox, admin_outcome, cache_bytes, first_request, large_write_bytes, system_event, users_in,
 };
 
 /// Polder's version.

@@ -39,7 +39,7 @@ pub fn process_reasons(node: &Node) -> Vec<String> {
         (!node.users.are_known(), "the cluster's users are not known yet"),
     ];
     let reasons = conditions.into_iter().filter(|(holds, _)| *holds).map(|(_, reason)| reason.to_owned());
-    reasons.chain(node.trials.failure.lock().clone()).collect()
+    reasons.chain(node.trials.failure()).collect()
 }
 
 /// Why a write through this node would fail. An idle leader does not notice the loss of its majority, so replicas are counted too.

@@ -22,6 +22,8 @@ pub struct LinkHistory {
     pub is_unsteady: bool,
     /// Whether it keeps doing so.
     pub is_flapping: bool,
+    /// Whether it does, or did until `QUIET` ago.
+    pub has_flapped: bool,
     /// Whether the peer's process keeps dying and returning.
     pub is_restarting: bool,
 }
@@ -38,13 +40,13 @@ impl Starts {
         }
     }
 
-    fn is_recent(&self, now: Mono) -> bool {
-        self.0.back().is_some_and(|last| now.since(*last) < QUIET)
+    fn has_one_within(&self, age: Duration, now: Mono) -> bool {
+        self.0.back().is_some_and(|last| now.since(*last) < age)
     }
 
-    fn repeat(&self, now: Mono) -> bool {
+    fn has_pattern_within(&self, age: Duration, now: Mono) -> bool {
         let (Some(first), Some(last)) = (self.0.front(), self.0.back()) else { return false };
-        self.0.len() == OUTAGES_MIN && last.since(*first) <= WINDOW && self.is_recent(now)
+        self.0.len() == OUTAGES_MIN && last.since(*first) <= WINDOW && self.has_one_within(age, now)
     }
 }
 
@@ -86,9 +88,10 @@ impl Outages {
         let down_for = self.down_since.map(|since| now.since(since));
         LinkHistory {
             down_for,
-            is_unsteady: self.breaks.is_recent(now),
-            is_flapping: self.breaks.repeat(now),
-            is_restarting: self.crashes.repeat(now),
+            is_unsteady: self.breaks.has_one_within(QUIET, now),
+            is_flapping: self.breaks.has_pattern_within(QUIET, now),
+            has_flapped: self.breaks.has_pattern_within(2 * QUIET, now),
+            is_restarting: self.crashes.has_pattern_within(QUIET, now),
         }
     }
 }
@@ -115,8 +118,8 @@ impl Membership {
 mod tests {
     use super::*;
 
-    /// Breaks a link for a second at each of these seconds. Returns whether it flaps at `now`, and whether its peer keeps restarting.
-    fn judge(seconds: &[u64], is_stopping: bool, restarts: bool, now: u64) -> (bool, bool) {
+    /// Breaks a link for a second at each of these seconds.
+    fn history(seconds: &[u64], is_stopping: bool, restarts: bool, now: u64) -> LinkHistory {
         let at = |second| Mono(0) + Duration::from_secs(second);
         let mut outages = Outages::new(at(0));
         outages.observe(true, || false, at(0));
@@ -127,8 +130,19 @@ mod tests {
             }
             outages.observe(true, || false, at(second + 1));
         }
-        let history = outages.history(at(now));
+        outages.history(at(now))
+    }
+
+    /// Whether the link flaps at `now`, and whether its peer keeps restarting.
+    fn judge(seconds: &[u64], is_stopping: bool, restarts: bool, now: u64) -> (bool, bool) {
+        let history = history(seconds, is_stopping, restarts, now);
         (history.is_flapping, history.is_restarting)
+    }
+
+    #[test]
+    fn a_pattern_is_remembered_after_its_end() {
+        assert_eq!([45, 74, 75].map(|now| history(&[5, 10, 15], false, false, now).has_flapped), [true, true, false]);
+        assert!(!history(&[10, 15], false, false, 45).has_flapped);
     }
 
     #[test]

@@ -192,7 +192,7 @@ impl Node {
             Eligibility::Ineligible
         } else if self.workers.iter().any(|w| w.stalled.load(Relaxed)) {
             Eligibility::Stalled
-        } else if self.trials.failure.lock().is_some() || self.trials.yields_leadership.load(Relaxed) {
+        } else if self.trials.forbid_leading() {
             Eligibility::Impaired
         } else {
             Eligibility::Eligible

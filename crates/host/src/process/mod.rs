@@ -43,6 +43,7 @@ pub(crate) use memory::spare_bytes;
 pub use memory::{Memory, cache_bytes, large_write_bytes};
 pub use meters::{DiskUse, ReplicationLag};
 pub use queries::Calls;
+pub use trials::TrialVerdict;
 pub use users::users_in;
 
 use crate::keys::NodeKeys;
@@ -103,7 +104,7 @@ pub struct Node {
     /// Counters outside the gateway.
     pub meters: meters::Meters,
     /// What its trials of itself have found.
-    pub trials: trials::Trials,
+    pub(crate) trials: trials::Trials,
     /// Traces and slow requests.
     pub tracer: Tracer,
     /// The stage of the shutdown, and the reason for it.

@@ -6,19 +6,34 @@ use cluster::Eligibility;
 use node::{ConsensusInput, StateInput};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use stdx::NodeId;
 
-/// The results of trials that decide readiness and leadership.
-#[derive(Debug, Default)]
-pub struct Trials {
+/// What a node concludes from its trials.
+#[derive(Clone, Debug, Default)]
+pub struct TrialVerdict {
     /// Why this node should neither serve nor lead. Set only while another node is known to be better.
-    pub failure: Mutex<Option<String>>,
+    pub failure: Option<String>,
     /// Whether this node should serve, but not lead.
-    pub yields_leadership: AtomicBool,
-    /// Locked while the workers are told of a change, so that they get the changes in order.
-    leaders: Mutex<Leaders>,
+    pub yields_leadership: bool,
+    /// The peers that should not lead. Their own announcements may be lost on their links.
+    pub avoided: BTreeSet<NodeId>,
+}
+
+/// The results of trials that decide readiness and leadership. Locked while the workers are told of a change, so that they get the
+/// changes in order.
+#[derive(Debug, Default)]
+pub(crate) struct Trials(Mutex<Leaders>);
+
+impl Trials {
+    pub fn failure(&self) -> Option<String> {
+        self.0.lock().verdict.failure.clone()
+    }
+
+    pub fn forbid_leading(&self) -> bool {
+        let verdict = &self.0.lock().verdict;
+        verdict.failure.is_some() || verdict.yields_leadership
+    }
 }
 
 /// Which nodes should not lead.
@@ -26,15 +41,14 @@ pub struct Trials {
 struct Leaders {
     /// Those that say so themselves.
     announced: BTreeMap<NodeId, Eligibility>,
-    /// Those that this node's trials blame. Their own announcements may be lost on their links.
-    avoided: BTreeSet<NodeId>,
+    verdict: TrialVerdict,
 }
 
 impl Leaders {
     fn eligibility(&self, id: NodeId) -> Eligibility {
         match self.announced.get(&id) {
             Some(announced) => *announced,
-            None if self.avoided.contains(&id) => Eligibility::Impaired,
+            None if self.verdict.avoided.contains(&id) => Eligibility::Impaired,
             None => Eligibility::Eligible,
         }
     }
@@ -59,17 +73,17 @@ impl Node {
         self.transport.probe_note.load(Relaxed)
     }
 
-    /// Treats these peers as impaired, in place of those of the previous call. This node keeps its shards when it cannot reach them.
-    pub fn avoid_as_leaders(&self, peers: BTreeSet<NodeId>) {
-        self.membership.liveness.lock().set_blamed(peers.clone());
-        let mut leaders = self.trials.leaders.lock();
-        let before = std::mem::replace(&mut leaders.avoided, peers);
-        before.symmetric_difference(&leaders.avoided).for_each(|id| self.tell_workers(&leaders, *id));
+    /// Replaces the previous verdict. This node keeps its shards when it cannot reach the peers that it avoids.
+    pub fn adopt_verdict(&self, verdict: TrialVerdict) {
+        self.membership.liveness.lock().set_blamed(verdict.avoided.clone());
+        let mut leaders = self.trials.0.lock();
+        let before = std::mem::replace(&mut leaders.verdict, verdict).avoided;
+        before.symmetric_difference(&leaders.verdict.avoided).for_each(|id| self.tell_workers(&leaders, *id));
     }
 
     /// Tells every worker whether a node, possibly this one, can lead by its own account.
     pub(crate) fn broadcast_eligibility(&self, id: NodeId, eligibility: Eligibility) {
-        let mut leaders = self.trials.leaders.lock();
+        let mut leaders = self.trials.0.lock();
         match eligibility {
             Eligibility::Eligible => leaders.announced.remove(&id),
             _ => leaders.announced.insert(id, eligibility),

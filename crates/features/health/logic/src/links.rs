@@ -1,6 +1,6 @@
 //! Blames broken links on the fewest nodes. A node is at fault if several of its links are; otherwise the link is named.
 
-use crate::{Cause, Connectivity, LinkState, Problem, Reports};
+use crate::{Cause, Connectivity, Doubt, Link, LinkState, Problem, Reports};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -60,12 +60,26 @@ fn faults(reports: &Reports<'_>) -> Faults {
             let flaps = matches!(testimony(reports, *from, *to), Some(Connectivity::Unsteady { flaps: true, .. }));
             let cause = cause_of(link.state).or((flaps && link.is_unsteady()).then_some(Cause::Flapping));
             if let Some(cause) = cause.filter(|_| reports.is_running(*to) && !is_returning) {
-                let known = faults.entry([*from.min(to), *from.max(to)]).or_insert(cause);
+                let known = faults.entry(ends(*from, *to)).or_insert(cause);
                 *known = cause.min(*known);
             }
         }
     }
+    // The links of one fault recover one after the other. Without the first, the last would be blamed on something else.
+    if faults.values().any(|cause| *cause == Cause::Flapping) {
+        recovering(reports).for_each(|ends| _ = faults.entry(ends).or_insert(Cause::Flapping));
+    }
     faults
+}
+
+fn recovering(reports: &Reports<'_>) -> impl Iterator<Item = [u64; 2]> {
+    let links =
+        reports.by_node.iter().flat_map(|(from, report)| report.links.iter().map(|(to, link)| (*from, *to, link)));
+    links.filter(|(.., link)| link.doubt == Some(Doubt::Recovering)).map(|(from, to, _)| ends(from, to))
+}
+
+fn ends(node: u64, peer: u64) -> [u64; 2] {
+    [node.min(peer), node.max(peer)]
 }
 
 /// What a node whose report is missing has told a listener of its unsteady links. It counts only if the listener's own are steady.
@@ -92,8 +106,7 @@ fn most_suspect(reports: &Reports<'_>, faults: &Faults) -> Option<u64> {
         let own = reports.by_node.get(&node).into_iter().flat_map(|report| &report.links).map(|(to, link)| (*to, link));
         let peers =
             own.chain(reports.links_to(node)).filter(|(_, link)| link.is_unsteady() && cause_of(link.state).is_none());
-        let is_further =
-            |peer: &u64| reports.is_running(*peer) && !faults.contains_key(&[node.min(*peer), node.max(*peer)]);
+        let is_further = |peer: &u64| reports.is_running(*peer) && !faults.contains_key(&ends(node, *peer));
         let further = peers.map(|(peer, _)| peer).filter(is_further).collect::<BTreeSet<_>>().len();
         let admits_it = reports.by_node.keys().any(|listener| testimony(reports, *listener, node).is_some());
         further.max(admits_it.into())
@@ -104,12 +117,17 @@ fn most_suspect(reports: &Reports<'_>, faults: &Faults) -> Option<u64> {
 
 /// The cause, if all links between the running members lose packets. A link has two ends, so one member may be unknown.
 fn common_cause(reports: &Reports<'_>, faults: &Faults) -> Option<Cause> {
-    let running = reports.members.iter().filter(|node| reports.is_running(**node));
-    let known = Vec::from_iter(running.clone().filter_map(|node| reports.connectivity(*node)));
-    let (count, are_lossy) =
-        (running.count(), known.iter().all(|it| matches!(it, Connectivity::Unsteady { are_all_lossy: true, .. })));
+    let running = Vec::from_iter(reports.members.iter().copied().filter(|node| reports.is_running(*node)));
+    let is_affected =
+        |(to, link): (&u64, &Link)| !running.contains(to) || link.is_lossy() || link.doubt == Some(Doubt::Recovering);
+    let has_only_affected_links = |node: &u64| {
+        let says_so = matches!(reports.connectivity(*node)?, Connectivity::Unsteady { are_all_lossy: true, .. });
+        Some(says_so || reports.by_node.get(node).is_some_and(|report| report.links.iter().all(is_affected)))
+    };
+    let known = Vec::from_iter(running.iter().filter_map(has_only_affected_links));
+    let is_common = running.len() > 2 && known.len() + 1 >= running.len() && !known.contains(&false);
     let of_members = faults.iter().filter(|(ends, _)| ends.iter().any(|end| reports.members.contains(end)));
-    of_members.map(|(_, cause)| *cause).min().filter(|_| count > 2 && known.len() + 1 >= count && are_lossy)
+    of_members.map(|(_, cause)| *cause).min().filter(|_| is_common)
 }
 
 fn predicate(cause: Cause) -> &'static str {

@@ -70,7 +70,11 @@ impl Link {
 
     /// Whether it keeps losing packets, or has failed its latest probe.
     pub(crate) fn is_lossy(&self) -> bool {
-        matches!(self.state, LinkState::Flapping | LinkState::DropsLargePackets) || self.doubt == Some(Doubt::Probing)
+        self.keeps_losing_packets() || self.doubt == Some(Doubt::Probing)
+    }
+
+    pub(crate) fn keeps_losing_packets(&self) -> bool {
+        matches!(self.state, LinkState::Flapping | LinkState::DropsLargePackets)
     }
 }
 
@@ -84,6 +88,8 @@ pub enum Doubt {
     Unsteady,
     /// The peer keeps answering probes and heartbeats, but no request for its report.
     Silent,
+    /// It has lately stopped flapping.
+    Recovering,
     /// A reason that only a later release knows.
     #[serde(other)]
     Other,

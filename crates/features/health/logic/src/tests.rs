@@ -59,10 +59,7 @@ fn the_observer_of_two_faulty_nodes_is_not_blamed() {
 #[test]
 fn unsteady_links_point_to_the_node_that_loses_packets() {
     let blamed = |rows: &[&[LinkState]], unsteady: &[[u64; 2]]| {
-        let mut found = reports(rows);
-        unsteady.iter().for_each(|[from, to]| {
-            found.get_mut(from).unwrap().links.get_mut(to).unwrap().doubt = Some(Doubt::Unsteady)
-        });
+        let found = with_doubt(reports(rows), Doubt::Unsteady, unsteady);
         Vec::from_iter(diagnose(3, &found).iter().map(|problem| (problem.cause, problem.node, problem.peer)))
     };
     let third = [(Cause::Flapping, 3, None)];
@@ -139,6 +136,41 @@ fn the_ends_of_a_lossy_link_leave_leadership_to_a_node_without_one() {
     assert!(!judged(&[&[Up; 3], &[Up, Up, Flapping], &[Up, Flapping, Up]]), "the link is not its own");
     assert!(!judged(&[&[Up, Up, Flapping], &[Up, Up, Flapping], &[Up; 3]]), "the peer is at fault");
     assert!(!judged(&[&[Up, Up, Flapping], &[], &[]]), "no node is known to be better");
+}
+
+fn with_doubt(mut found: BTreeMap<u64, Report>, doubt: Doubt, links: &[[u64; 2]]) -> BTreeMap<u64, Report> {
+    links.iter().for_each(|[from, to]| found.get_mut(from).unwrap().links.get_mut(to).unwrap().doubt = Some(doubt));
+    found
+}
+
+#[test]
+fn an_end_that_counts_fewer_losses_than_its_peer_yields_too() {
+    let members = (1..=3).collect();
+    let is_suspect = |link| alone(&[(Up, None, Some(Steady)), link])[&1].is_suspect(&members);
+    assert!(is_suspect((Up, Some(Doubt::Unsteady), Some(Steady))));
+    assert!(!is_suspect((Up, Some(Doubt::Unsteady), Some(UNSTEADY))), "the peer has paused");
+    assert!(!is_suspect((Down, Some(Doubt::Unsteady), Some(Steady))), "the peer has died");
+
+    let found = |third| with_doubt(reports(&[&[Up; 3], &[Up; 3], third]), Doubt::Unsteady, &[[1, 3]]);
+    let yielding = verdict(&found(&[Flapping, Up, Up]), &Verdict::default());
+    assert!(yielding.yields_leadership);
+    assert!(verdict(&found(&[]), &yielding).yields_leadership, "the peer's report is lost");
+    assert!(!verdict(&found(&[]), &Verdict::default()).yields_leadership);
+    assert!(!verdict(&reports(&[&[Up; 3], &[Up; 3], &[Up; 3]]), &yielding).yields_leadership);
+}
+
+#[test]
+fn a_fault_keeps_its_name_until_its_last_link_has_recovered() {
+    let blamed = |found: &_| Vec::from_iter(diagnose(3, found).iter().map(|problem| (problem.node, problem.peer)));
+    let of_node = with_doubt(reports(&[&[Up; 3], &[Up, Up, Flapping], &[Up; 3]]), Doubt::Recovering, &[[1, 3]]);
+    assert_eq!(blamed(&of_node), [(3, None)]);
+
+    let of_all = reports(&[&[Up, Flapping, Flapping], &[Flapping, Up, Up], &[Flapping, Up, Up]]);
+    let of_all = with_doubt(of_all, Doubt::Recovering, &[[2, 3], [3, 2]]);
+    assert_eq!(blamed(&of_all), [(1, None), (2, None), (3, None)]);
+    assert_eq!(verdict(&of_all, &Verdict::default()), Verdict::default(), "the last to recover stays ready");
+
+    assert_eq!(blamed(&with_doubt(reports(&[&[Up; 3], &[Up; 3], &[Up; 3]]), Doubt::Recovering, &[[1, 3], [2, 3]])), []);
 }
 
 #[test]

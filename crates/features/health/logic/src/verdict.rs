@@ -1,6 +1,6 @@
 //! Which of the diagnosed problems keep clients and leaderships away from a node.
 
-use crate::{Cause, Connectivity, Link, Problem, Reports};
+use crate::{Cause, Connectivity, Link, LinkState, Problem, Report, Reports};
 use std::collections::BTreeSet;
 
 /// What one node concludes from its diagnosis.
@@ -12,6 +12,23 @@ pub struct Verdict {
     pub yields_leadership: bool,
     /// The other nodes that should not lead.
     pub avoided: BTreeSet<u64>,
+}
+
+impl Report {
+    /// Whether this node may be at fault, or at one end of a faulty link. Only then does its verdict need the others' reports, so that one
+    /// fault does not make every node ask every other.
+    #[must_use]
+    pub fn is_suspect(&self, members: &BTreeSet<u64>) -> bool {
+        let is_unexplained = |link: &Link| match link.peer_connectivity {
+            Some(Connectivity::Unsteady { .. }) => false,
+            // The peer may count more losses on the link than this node does.
+            Some(Connectivity::Steady) => link.is_unsteady() && link.state != LinkState::Down,
+            None => link.keeps_losing_packets(),
+        };
+        matches!(self.connectivity(members), Some(Connectivity::Unsteady { .. }))
+            || self.links.iter().any(|(to, link)| members.contains(to) && is_unexplained(link))
+            || self.symptoms.iter().any(|symptom| symptom.cause == Cause::Canary)
+    }
 }
 
 impl Reports<'_> {
@@ -30,19 +47,25 @@ impl Reports<'_> {
         let counts =
             |it: &Problem| it.cause == Cause::Canary || (is_of_loss(it) && connectivity.is_some() && !is_steady);
         // Lossy links also lose the evidence against their node, so a failure stands until they are steady.
-        let is_unsettled = !is_steady && own.links.iter().any(|(to, link)| needed.contains(to) && link.is_unsteady());
-        let standing = previous.failure.clone().filter(|_| is_unsettled);
+        let has_unsteady_link = own.links.iter().any(|(to, link)| needed.contains(to) && link.is_unsteady());
+        let standing = previous.failure.clone().filter(|_| !is_steady && has_unsteady_link);
+        let lossy_nodes = BTreeSet::from_iter(others.iter().filter(|it| is_of_loss(it)).map(|it| it.node));
+        let is_spared = |node: u64, cause| Some(self.is_spared(node, cause)? && !lossy_nodes.contains(&node));
         let failure = mine.into_iter().find(counts).or(standing).filter(|failure| {
             let peers = self.members.iter().filter(|node| **node != self.asker);
-            let known = Vec::from_iter(peers.filter_map(|node| self.is_spared(*node, failure.cause)));
+            let known = Vec::from_iter(peers.filter_map(|node| is_spared(*node, failure.cause)));
             known.contains(&true) || (known.is_empty() && previous.failure.is_some())
         });
-        let avoided = others.iter().filter(|it| is_steady && is_of_loss(it)).map(|it| it.node).collect();
 
         let is_own_link =
             |it: &Problem| it.nodes().any(|end| end == self.asker) && it.nodes().all(|end| needed.contains(&end));
-        let yields_leadership = of_links.iter().any(|it| is_of_loss(it) && is_own_link(it))
+        // The report of the link's other end is often lost with its packets.
+        let is_still_lossy = previous.yields_leadership && has_unsteady_link && lossy_nodes.is_empty();
+        let yields_leadership = (is_still_lossy || of_links.iter().any(|it| is_of_loss(it) && is_own_link(it)))
             && needed.iter().any(|node| self.has_only_steady_links(*node));
+
+        let are_all_lossy = lossy_nodes.len() + 1 >= self.members.len();
+        let avoided = if is_steady && !are_all_lossy { lossy_nodes } else { BTreeSet::new() };
         Verdict { failure, yields_leadership, avoided }
     }
 

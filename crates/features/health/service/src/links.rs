@@ -69,6 +69,7 @@ impl Peer {
             LinkState::Up if self.large_lost.has_begun() => Some(Doubt::Probing),
             _ if history.is_unsteady => Some(Doubt::Unsteady),
             LinkState::Up if self.silent.has_lasted(now) => Some(Doubt::Silent),
+            LinkState::Up if history.has_flapped => Some(Doubt::Recovering),
             _ => None,
         }
     }

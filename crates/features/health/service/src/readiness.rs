@@ -1,11 +1,10 @@
 //! Applies this node's verdict: to its readiness, and to the choice of leaders.
 
 use crate::{Health, RETRY_INTERVAL};
-use diagnosis::{Cause, Connectivity, Link, LinkState, Report, Reports, Verdict};
-use host::Node;
+use diagnosis::{Reports, Verdict};
+use host::{Node, TrialVerdict};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 use stdx::NodeId;
 
 /// A job of its own, because on faulty links a round of trials takes many seconds.
@@ -16,28 +15,18 @@ pub async fn keep_judging(health: Arc<Health>) {
             let (own, members) = (health.report(), health.members());
             health.update_note(&own);
             let reports =
-                if is_suspect(&own, &members) { health.gather().await } else { BTreeMap::from([(node.id.0, own)]) };
+                if own.is_suspect(&members) { health.gather().await } else { BTreeMap::from([(node.id.0, own)]) };
             let by_node = reports.iter().map(|(node, report)| (*node, report)).collect();
             let reports = Reports { asker: node.id.0, members: &members, by_node };
             verdict = reports.verdict(&needed(node, &members), &verdict);
-            *node.trials.failure.lock() =
-                verdict.failure.as_ref().map(|it| it.summary.trim_end_matches('.').to_owned());
-            node.trials.yields_leadership.store(verdict.yields_leadership, Relaxed);
-            node.avoid_as_leaders(verdict.avoided.iter().copied().map(NodeId).collect());
+            node.adopt_verdict(TrialVerdict {
+                failure: verdict.failure.as_ref().map(|it| it.summary.trim_end_matches('.').to_owned()),
+                yields_leadership: verdict.yields_leadership,
+                avoided: verdict.avoided.iter().copied().map(NodeId).collect(),
+            });
         }
         tokio::time::sleep(RETRY_INTERVAL).await;
     }
-}
-
-/// Only a node that may be at fault asks for all reports, so that one fault does not make every node ask every other.
-fn is_suspect(own: &Report, members: &BTreeSet<u64>) -> bool {
-    let is_unsteady = |connectivity| matches!(connectivity, Some(Connectivity::Unsteady { .. }));
-    let is_unexplained = |link: &Link| {
-        matches!(link.state, LinkState::Flapping | LinkState::DropsLargePackets) && !is_unsteady(link.peer_connectivity)
-    };
-    is_unsteady(own.connectivity(members))
-        || own.links.iter().any(|(to, link)| members.contains(to) && is_unexplained(link))
-        || own.symptoms.iter().any(|symptom| symptom.cause == Cause::Canary)
 }
 
 /// The members without which this node cannot serve. A site serves its region without the others.
