@@ -404,8 +404,8 @@ def test_it_cannot_undo_a_locked_hold(world: World, tmp_path: Path, reach: str) 
         for user in (admin, f"{name}-own-admin"):
             for setting in ("MAXMEMORY 1", "maxmemory-samples 5 maxmemory-policy allkeys-lru"):
                 assert f"legal hold {hold}" in str(system.redis(name, f"CONFIG SET {setting}", user=user))
-        assert system.redis(name, "CONFIG SET maxmemory 0 maxmemory-policy noeviction", user=admin) == ["OK"]
-        assert system.redis(name, "CONFIG SET maxmemory 1gb") == ["OK"]
+        assert system.redis(name, "CONFIG SET maxmemory 0 maxmemory-policy noeviction", user=admin) == [{"status": "OK"}]
+        assert system.redis(name, "CONFIG SET maxmemory 1gb") == [{"status": "OK"}]
         assert system.keys(name) == {"user:7", "note", "memo"}
 
         system.ok("POST", "/privacy/tags", tags[1] | {"remove": True}, admin)
@@ -421,7 +421,7 @@ def test_it_cannot_undo_a_locked_hold(world: World, tmp_path: Path, reach: str) 
     finally:
         system.polder(f"privacy hold remove {hold}")
     system.polder(f"privacy retention set {name} * 1h", admin)
-    assert system.redis(name, "CONFIG SET maxmemory-policy allkeys-lru", user=admin) == ["OK"]
+    assert system.redis(name, "CONFIG SET maxmemory-policy allkeys-lru", user=admin) == [{"status": "OK"}]
 
 
 @pytest.mark.parametrize("source", ["uncounted", "counted", "etcd"])
