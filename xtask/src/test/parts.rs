@@ -154,6 +154,7 @@ pub const PARTS: &[Part] = &[
     gate("survival", Cases("test_survival.py"), &[Binary], "placement by region: refusals, the preview, and a namespace that loses a region"),
     gate("bench-report", Py("bench_report"), &[], "the verdicts of the benchmarks, and the updates of their page"),
     gate("tcl-quick", Py("tcl quick"), &[Tcl, ValkeySource, Binary], "Valkey's own tests that do not depend on timing"),
+    gate("tcl-quick-grown", Py("grown tcl quick"), &[Tcl, ValkeySource, Binary], "the same on 8 shards"),
     gate("events", Py("events"), &[Binary], "events, log levels, the log's rate limit; no secret in a debug bundle"),
     gate("audit-limits", Py("audit_limits"), &[Binary], "the audit log's retention, a full queue, and no majority"),
     gate("dns", Py("dns"), &[Dig, Binary], "DNS with dig: health, sizes, malformed packets, answers without a majority"),
@@ -219,6 +220,7 @@ pub const PARTS: &[Part] = &[
     gate("alerts", Py("alerts"), &[Binary], "alert rules, silences, failing receivers, and the hand-over of the evaluator"),
     gate("trials", Cases("test_trials.py"), &[Binary], "a stalled log pipe, a slow disk and a crash loop are named; trials store nothing"),
     gate("damage", Py("disks damage"), &[Binary], "a corrupt log, corrupt tables, an emptied data directory"),
+    gate("disk-reserve", Cases("test_disk_reserve.py"), &[Etcd, Binary], "disks without free space refuse writes, and serve reads and removals"),
     gate("bad-bits", Cases("test_bad_bits.py"), &[Binary], "damaged tables on two and on all nodes: repair, alert and runbook"),
     gate("backups", Py("backups"), &[PythonClients, Binary], "backups into folders: failover, retention, a gap, damage, wrong keys"),
     gate("archive", Cases("test_archive.py"), &[Binary], "proofs of restorability, removed objects, packs, the grace period, shared destinations"),
@@ -274,6 +276,9 @@ pub const PARTS: &[Part] = &[
     long("chaos-kubernetes", Py("chaos_kubernetes"), &[Root, Docker, KubernetesCluster, Helm, Binary],
         "polder chaos on the chart: every fault, Ctrl-C, and faults without effect"),
     long("chaos-mutant", Py("chaos mutant"), &[Binary, Mutant], "polder chaos reports the writes that a broken Polder loses"),
+    long("access-timed", Py("access"), &[Binary], "`access`, with a bound on the time until a changed user is in force"),
+    long("identity-timed", Py("identity"), &[Binary], "`identity`, with a bound on the time of a revocation"),
+    long("tls-timed", Py("tls"), &[PythonClients, Redis, Etcd, OpenSsl, Binary], "`tls`, with a bound on the time until a revoked certificate loses its connections"),
     long("idempotency", Py("idempotency"), &[Binary], "no request with an idempotency key runs twice while nodes are killed"),
     long("shop", Py("shop"), &[Binary], "examples/shop loses no login or order while each of its processes is killed"),
     long("kills-long", Py("kills"), &[Binary], "twenty kills and ten pauses, with bounds on failover time"),
@@ -388,3 +393,22 @@ pub const PARTS: &[Part] = &[
     long("upgrade-first", Py("upgrade"), &[Binary, Released("c818b2e")], "a rolling upgrade from the first release"),
     long("upgrade-second", Py("upgrade"), &[Binary, Released("291a39f8")], "a rolling upgrade from the second release"),
 ];
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The gate only prints measured times.
+    #[test]
+    fn a_long_part_judges_each_time_bound_of_the_gate() {
+        let has_bound = |module: &&str| {
+            let path = crate::shell::root().join(format!("tests/e2e/{module}.py"));
+            std::fs::read_to_string(path).is_ok_and(|source| source.contains(".within("))
+        };
+        let timed = Vec::from_iter(PARTS.iter().flat_map(Part::modules).filter(has_bound));
+        assert!(timed.contains(&"access"));
+        for module in timed {
+            assert!(long_parts().any(|part| part.modules().contains(&module)), "no long part runs {module}");
+        }
+    }
+}
