@@ -188,7 +188,7 @@ fn profile(parts: &[&Part], options: &Options) -> Profile {
 
 /// `cargo xtask verify`: the gate without its end-to-end parts.
 pub fn verify() -> Outcome {
-    run(&Options { parts: vec!["lints".to_owned(), "unit".to_owned()], ..Options::default() })
+    run(&Options { parts: ["lints", "unit", "sim"].map(str::to_owned).into(), ..Options::default() })
 }
 
 /// `cargo xtask setup`.
@@ -278,7 +278,7 @@ mod tests {
 
     #[test]
     fn the_steps_of_ci_cover_the_gate() {
-        assert_eq!(selected(&["unit", "lints", "e2e"], false), selected(&[], false));
+        assert_eq!(selected(&["unit", "sim", "lints", "e2e"], false), selected(&[], false));
     }
 
     #[test]

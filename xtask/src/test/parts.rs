@@ -84,7 +84,7 @@ impl Part {
         if self.is_end_to_end() {
             Some("e2e")
         } else {
-            (self.tier == Tier::Gate && self.name != "unit").then_some("lints")
+            (self.tier == Tier::Gate && !["unit", "sim"].contains(&self.name)).then_some("lints")
         }
     }
 }
@@ -112,7 +112,6 @@ pub fn named(name: &str) -> &'static Part {
 pub const ALIASES: &[(&str, &str)] = &[
     ("macos", "clippy"),
     ("build", "unit"),
-    ("sim", "unit"),
     ("fsync", "unit"),
     ("unit-debug", "unit-fresh"),
     ("suites-all", "suites"),
@@ -131,7 +130,8 @@ pub const PARTS: &[Part] = &[
     gate("workflows", Check(&[workflows::lint, workflows::commands]), &[Actionlint], "actionlint on the GitHub workflows"),
     gate("clippy", Check(&[lints::clippy, lints::clippy_of_platform]), &[Clippy],
         "lints of all Rust targets, which also type-check for Apple silicon").in_background(),
-    gate("unit", Check(&[runners::rust_tests]), &[], "cargo test --workspace: all Rust tests, fixed simulator seeds, the main job"),
+    gate("unit", Check(&[runners::rust_tests]), &[], "cargo test --workspace: the crates' tests, and the main job on the binary"),
+    gate("sim", Check(&[runners::simulate_fixed_seeds]), &[], "the simulator's regression seeds, and a batch in which every kind of fault fires"),
     gate("glibc", Check(&[portability::glibc]), &[], "the binary runs with the glibc of RHEL 9"),
 
     // The longest start first. A worker takes two parts at the start, so a short one follows each.

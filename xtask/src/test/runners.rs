@@ -42,6 +42,11 @@ pub fn rust_tests_with_fresh_seed() -> Outcome {
     execute_quoting(cargo(RUST_TESTS).env("PROPTEST_RNG_SEED", seed), TEST_FAILURES)
 }
 
+/// The simulator's tests that are too slow for the README's test command.
+pub fn simulate_fixed_seeds() -> Outcome {
+    execute_quoting(&mut cargo(&format!("{RUST_TESTS} --test it -- --ignored simulator::")), TEST_FAILURES)
+}
+
 /// The variant of a Rust test that is too slow for the gate.
 pub fn lost_files() -> Outcome {
     let words = format!("{RUST_TESTS} --test it -- --ignored every_file_after_each_kind_of_stop");

@@ -3,6 +3,7 @@
 use std::process::Command;
 
 #[test]
+#[ignore = "takes minutes: cargo xtask test sim"]
 fn regression_seeds_pass() {
     check(sim::regressions().len() as u64, "--regressions");
 }
@@ -13,6 +14,7 @@ fn a_seed_gives_the_same_history_twice() {
 }
 
 #[test]
+#[ignore = "takes minutes: cargo xtask test sim"]
 fn a_batch_with_every_kind_of_fault_passes() {
     let seeds = sim::SEEDS_FOR_ALL_KINDS;
     check(seeds, &format!("--first 1001 --seeds {seeds}"));
