@@ -67,6 +67,9 @@ def contents(clients):
             for key, facts in seen(client, keys).items():
                 if facts[0] == b"hash":
                     facts.append(client.hpexpiretime(key, *sorted(facts[2])))
+                if key == b"hll":
+                    # Polder's PFADD stores the count in the header, and that of Redis only marks it as stale.
+                    facts[2] = facts[2][:8] + facts[2][16:]
                 found[db, key] = facts
     return found
 
@@ -156,6 +159,7 @@ def rewrite(client, preamble):
     client.bgrewriteaof()
     busy = ("aof_rewrite_in_progress", "aof_rewrite_scheduled")
     proc.wait_for("the rewrite", lambda: not any(client.info("persistence")[name] for name in busy), WAIT_SECONDS)
+    assert client.info("persistence")["aof_last_bgrewrite_status"] == "ok"
 
 
 def from_server(report, system, name):
@@ -181,9 +185,13 @@ def from_server(report, system, name):
                 subprocess.run(command, capture_output=True, check=True).stdout,
             )
         trial.check("appendonlydir as logged", log)
-        for preamble in ("no", "yes"):
-            rewrite(client, preamble)
-            trial.check(f"appendonlydir rewritten, RDB preamble {preamble}", log)
+        rewrite(client, "yes")
+        trial.check("appendonlydir rewritten, RDB preamble yes", log)
+        # Redis cannot rewrite a vector set as commands.
+        client.delete("vectors")
+        trial = Trial(report, name, source, system)
+        rewrite(client, "no")
+        trial.check("appendonlydir rewritten, RDB preamble no", log)
         trial.restore()
         trial.namespace("single", rdb)
         trial.namespace("sharded", trial.url)
