@@ -42,6 +42,16 @@ const INPUT_LIMIT_BYTES: u64 = 1 << 30;
 /// The parameter that holds the time limit of scripts, in milliseconds.
 const SCRIPT_TIME: &str = "busy-reply-threshold";
 
+/// Whether the arguments of a `CONFIG SET` have a valid memory limit, or a policy that evicts.
+pub(super) fn enables_eviction(pairs: &[bytes::Bytes]) -> bool {
+    let parameters = PARAMETERS.iter().filter(|it| ["maxmemory", "maxmemory-policy"].contains(&it.name));
+    pairs.chunks_exact(2).any(|pair| {
+        let named = parameters.clone().find(|it| pair[0].eq_ignore_ascii_case(it.name.as_bytes()));
+        // Their defaults turn eviction off.
+        named.is_some_and(|it| it.kind.check(&String::from_utf8_lossy(&pair[1]), "").is_ok_and(|new| new != it.default))
+    })
+}
+
 /// The values of all parameters on this node.
 #[derive(Debug)]
 pub struct Settings {

@@ -4,7 +4,7 @@ use super::log::Entry;
 use super::login::{Login, NO_AUTH};
 use crate::context::Context;
 use crate::redis::requester::Requester;
-use crate::redis::settings::SHARED;
+use crate::redis::settings::{SHARED, enables_eviction};
 use crate::redis::tenant::Tenancy;
 use access::{DEFAULT_USER, Denied, OIDC_PREFIX, ROOT_USER};
 use bytes::Bytes;
@@ -35,15 +35,6 @@ fn reach(command: &Command) -> Reach {
         spec if spec.has(Trait::NodeWide) => Reach::Node,
         _ => Reach::Namespace,
     }
-}
-
-/// Whether a `CONFIG SET` could begin to evict keys.
-fn enables_eviction(command: &Command) -> bool {
-    let enables = |pair: &[Bytes], name: &str, off: &str| {
-        pair[0].eq_ignore_ascii_case(name.as_bytes()) && !pair[1].eq_ignore_ascii_case(off.as_bytes())
-    };
-    let mut pairs = command.args[2..].chunks_exact(2);
-    pairs.any(|pair| enables(pair, "maxmemory", "0") || enables(pair, "maxmemory-policy", "noeviction"))
 }
 
 impl Login {
@@ -123,7 +114,7 @@ impl Requester {
         let Some(login) = &self.login else { return Err(NO_AUTH) };
         let Some((id, _)) = cx.table.map.privacy.locked_hold(&self.namespace.state.name) else { return Ok(()) };
         let is_tenants = login.user.owner().is_some() || login.user.tenant().is_some();
-        if !enables_eviction(command) || !is_tenants || login.user.is_admin() {
+        if !enables_eviction(&command.args[2..]) || !is_tenants || login.user.is_admin() {
             return Ok(());
         }
         self.log_denial("command", false, command.spec.name.as_bytes(), &login.user.name, cx);
