@@ -52,7 +52,7 @@ pub struct View {
     pub node: u64,
     /// When it evaluated.
     pub time_ms: u64,
-    /// The conditions that hold, whether or not they fire yet.
+    /// The conditions that hold or still fire.
     pub conditions: Vec<Condition>,
     /// Its receivers, each with the error of the last attempt if that failed.
     pub receivers: BTreeMap<Receiver, Option<String>>,
@@ -107,7 +107,7 @@ pub enum Change {
 #[derive(Debug, Default)]
 struct Evaluation {
     last_round: Mono,
-    /// The conditions that hold, and since when.
+    /// The conditions that hold, and since when. A firing alert keeps its latest one until it is resolved.
     holding: BTreeMap<Alert, (Mono, Condition)>,
     /// For firing alerts, the rounds in a row in which they were clear.
     clear_rounds: BTreeMap<Alert, u32>,
@@ -289,7 +289,8 @@ impl Alerter {
         changes: &mut Vec<Change>,
     ) {
         let firing = self.firing();
-        evaluation.holding.retain(|alert, _| verdicts.get(alert).is_some_and(|verdict| *verdict != Verdict::Clear));
+        let may_hold = |alert: &Alert| verdicts.get(alert).is_some_and(|verdict| *verdict != Verdict::Clear);
+        evaluation.holding.retain(|alert, _| may_hold(alert) || firing.contains(alert));
         for (&alert, verdict) in verdicts {
             let Verdict::Holds(summary) = verdict else { continue };
             let begun = || (cx.now, Condition { alert, summary: String::new(), since_ms: cx.wall.0 });
@@ -321,6 +322,7 @@ impl Alerter {
                 evaluation.clear_rounds.insert(alert, rounds);
                 continue;
             }
+            evaluation.holding.remove(&alert);
             let dropped = self.ledger.end(alert, cx.wall.0);
             changes.push(Change::Resolved(alert));
             changes.extend((dropped > 0).then_some(Change::Dropped(dropped)));
