@@ -171,6 +171,27 @@ def test_the_ends_of_one_lossy_link_stay_ready_and_stop_leading():
         proc.wait_for("the shards' return", lambda: leaders() == {1, 2, 3}, 180)
 
 
+@in_own_network
+def test_a_link_that_has_recovered_is_not_blamed_for_the_next():
+    with scene_of(2) as scene:
+        system, seen = scene.system, []
+
+        def becomes(wanted, seconds):
+            def look():
+                seen.append(problems(system, 0))
+                return seen[-1] == wanted
+
+            proc.wait_for(f"{wanted}", look, seconds, every=0.2)
+
+        for peer in (1, 0):
+            seen.clear()
+            scene.drop("numgen random mod 100 < 30", ["output"], [peer])
+            becomes([("flapping", [peer + 1, 3])], NAMED_SECONDS_MAX)
+            scene.heal()
+            becomes([], 90)
+            assert {tuple(nodes) for found in seen for cause, nodes in found if cause == "flapping"} == {(peer + 1, 3)}
+
+
 @each_node
 @in_own_network
 def test_the_links_flap(index):

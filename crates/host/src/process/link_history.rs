@@ -10,6 +10,8 @@ const OUTAGES_MIN: usize = 3;
 const WINDOW: Duration = Duration::from_secs(60);
 /// A pattern ends after this long without another outage.
 const QUIET: Duration = Duration::from_secs(30);
+/// The links of one fault have their last outages within this time.
+const SPREAD: Duration = Duration::from_secs(15);
 /// Outages that begin within this time are one, as when the two directions of a link break in turn.
 const DISTINCT: Duration = Duration::from_secs(1);
 
@@ -22,8 +24,8 @@ pub struct LinkHistory {
     pub is_unsteady: bool,
     /// Whether it keeps doing so.
     pub is_flapping: bool,
-    /// Whether it does, or did until `QUIET` ago.
-    pub has_flapped: bool,
+    /// Whether its flapping will end, or has ended, within `SPREAD`.
+    pub is_recovering: bool,
     /// Whether the peer's process keeps dying and returning.
     pub is_restarting: bool,
 }
@@ -34,6 +36,9 @@ struct Starts(VecDeque<Mono>);
 
 impl Starts {
     fn push(&mut self, now: Mono) {
+        if self.has_pattern_within(Duration::MAX, now) && !self.has_one_within(QUIET, now) {
+            self.0.clear();
+        }
         if self.0.back().is_none_or(|last| now.since(*last) >= DISTINCT) {
             self.0.push_back(now);
             self.0.drain(..self.0.len().saturating_sub(OUTAGES_MIN));
@@ -90,7 +95,8 @@ impl Outages {
             down_for,
             is_unsteady: self.breaks.has_one_within(QUIET, now),
             is_flapping: self.breaks.has_pattern_within(QUIET, now),
-            has_flapped: self.breaks.has_pattern_within(2 * QUIET, now),
+            is_recovering: self.breaks.has_pattern_within(QUIET + SPREAD, now)
+                && !self.breaks.has_one_within(QUIET.saturating_sub(SPREAD), now),
             is_restarting: self.crashes.has_pattern_within(QUIET, now),
         }
     }
@@ -140,9 +146,10 @@ mod tests {
     }
 
     #[test]
-    fn a_pattern_is_remembered_after_its_end() {
-        assert_eq!([45, 74, 75].map(|now| history(&[5, 10, 15], false, false, now).has_flapped), [true, true, false]);
-        assert!(!history(&[10, 15], false, false, 45).has_flapped);
+    fn a_link_recovers_around_the_end_of_a_pattern() {
+        let is_recovering = |now| history(&[5, 10, 15], false, false, now).is_recovering;
+        assert_eq!([29, 30, 59, 60].map(is_recovering), [false, true, true, false]);
+        assert!(!history(&[10, 15], false, false, 45).is_recovering);
     }
 
     #[test]
@@ -150,6 +157,7 @@ mod tests {
         assert_eq!(judge(&[5, 10, 15], false, false, 44), (true, false));
         assert_eq!(judge(&[5, 10, 15], false, true, 44), (false, true));
         assert_eq!(judge(&[5, 10, 15], false, false, 45), (false, false), "it has been quiet");
+        assert_eq!(judge(&[5, 10, 15, 50], false, false, 52), (false, false), "the pattern had ended");
         assert_eq!(judge(&[5, 10], false, false, 20), (false, false));
         assert_eq!(judge(&[5, 40, 70], false, false, 75), (false, false));
         assert_eq!(judge(&[5, 10, 15], true, true, 20), (false, false), "an operator restarts it");

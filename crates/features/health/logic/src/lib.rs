@@ -59,6 +59,11 @@ impl Reports<'_> {
         problems
     }
 
+    /// All reported links, each with the node that reports it and its peer.
+    fn links(&self) -> impl Iterator<Item = (u64, u64, &Link)> {
+        self.by_node.iter().flat_map(|(from, report)| report.links.iter().map(|(to, link)| (*from, *to, link)))
+    }
+
     /// The links to a node, each with the node that reports it.
     fn links_to(&self, node: u64) -> impl Iterator<Item = (u64, &Link)> {
         self.by_node.iter().filter_map(move |(from, report)| Some((*from, report.links.get(&node)?)))

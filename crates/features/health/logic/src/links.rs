@@ -66,16 +66,17 @@ fn faults(reports: &Reports<'_>) -> Faults {
         }
     }
     // The links of one fault recover one after the other. Without the first, the last would be blamed on something else.
-    if faults.values().any(|cause| *cause == Cause::Flapping) {
-        recovering(reports).for_each(|ends| _ = faults.entry(ends).or_insert(Cause::Flapping));
+    if is_recovering(reports) {
+        let recovered = reports.links().filter(|(.., link)| link.doubt == Some(Doubt::Recovering));
+        recovered.for_each(|(from, to, _)| _ = faults.entry(ends(from, to)).or_insert(Cause::Flapping));
     }
     faults
 }
 
-fn recovering(reports: &Reports<'_>) -> impl Iterator<Item = [u64; 2]> {
-    let links =
-        reports.by_node.iter().flat_map(|(from, report)| report.links.iter().map(|(to, link)| (*from, *to, link)));
-    links.filter(|(.., link)| link.doubt == Some(Doubt::Recovering)).map(|(from, to, _)| ends(from, to))
+/// Whether links are still flapping, but none has lost anything lately. A new fault must not be joined with one that has ended.
+fn is_recovering(reports: &Reports<'_>) -> bool {
+    let mut flapping = reports.links().filter(|(.., link)| link.state == LinkState::Flapping).peekable();
+    flapping.peek().is_some() && flapping.all(|(.., link)| link.doubt == Some(Doubt::Recovering))
 }
 
 fn ends(node: u64, peer: u64) -> [u64; 2] {
@@ -118,8 +119,10 @@ fn most_suspect(reports: &Reports<'_>, faults: &Faults) -> Option<u64> {
 /// The cause, if all links between the running members lose packets. A link has two ends, so one member may be unknown.
 fn common_cause(reports: &Reports<'_>, faults: &Faults) -> Option<Cause> {
     let running = Vec::from_iter(reports.members.iter().copied().filter(|node| reports.is_running(*node)));
-    let is_affected =
-        |(to, link): (&u64, &Link)| !running.contains(to) || link.is_lossy() || link.doubt == Some(Doubt::Recovering);
+    let is_recovering = is_recovering(reports);
+    let is_affected = |(to, link): (&u64, &Link)| {
+        !running.contains(to) || link.is_lossy() || (is_recovering && link.doubt == Some(Doubt::Recovering))
+    };
     let has_only_affected_links = |node: &u64| {
         let says_so = matches!(reports.connectivity(*node)?, Connectivity::Unsteady { are_all_lossy: true, .. });
         Some(says_so || reports.by_node.get(node).is_some_and(|report| report.links.iter().all(is_affected)))

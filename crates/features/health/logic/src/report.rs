@@ -88,7 +88,7 @@ pub enum Doubt {
     Unsteady,
     /// The peer keeps answering probes and heartbeats, but no request for its report.
     Silent,
-    /// It has lately stopped flapping.
+    /// It has flapped, and has been quiet for about as long as that state lasts.
     Recovering,
     /// A reason that only a later release knows.
     #[serde(other)]

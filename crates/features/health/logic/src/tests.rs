@@ -163,10 +163,13 @@ fn an_end_that_counts_fewer_losses_than_its_peer_yields_too() {
 fn a_fault_keeps_its_name_until_its_last_link_has_recovered() {
     let blamed = |found: &_| Vec::from_iter(diagnose(3, found).iter().map(|problem| (problem.node, problem.peer)));
     let of_node = with_doubt(reports(&[&[Up; 3], &[Up, Up, Flapping], &[Up; 3]]), Doubt::Recovering, &[[1, 3]]);
-    assert_eq!(blamed(&of_node), [(3, None)]);
+    assert_eq!(blamed(&of_node), [(2, Some(3))], "a link that loses packets now has a fault of its own");
+    assert_eq!(blamed(&with_doubt(of_node, Doubt::Recovering, &[[2, 3]])), [(3, None)]);
 
     let of_all = reports(&[&[Up, Flapping, Flapping], &[Flapping, Up, Up], &[Flapping, Up, Up]]);
     let of_all = with_doubt(of_all, Doubt::Recovering, &[[2, 3], [3, 2]]);
+    assert_eq!(blamed(&of_all), [(1, None)]);
+    let of_all = with_doubt(of_all, Doubt::Recovering, &[[1, 2], [1, 3], [2, 1], [3, 1]]);
     assert_eq!(blamed(&of_all), [(1, None), (2, None), (3, None)]);
     assert_eq!(verdict(&of_all, &Verdict::default()), Verdict::default(), "the last to recover stays ready");
 

@@ -67,9 +67,10 @@ impl Peer {
         match state {
             LinkState::Interrupted if self.is_suspicious() => Some(Doubt::Probing),
             LinkState::Up if self.large_lost.has_begun() => Some(Doubt::Probing),
+            LinkState::Flapping if history.is_recovering => Some(Doubt::Recovering),
             _ if history.is_unsteady => Some(Doubt::Unsteady),
             LinkState::Up if self.silent.has_lasted(now) => Some(Doubt::Silent),
-            LinkState::Up if history.has_flapped => Some(Doubt::Recovering),
+            LinkState::Up if history.is_recovering => Some(Doubt::Recovering),
             _ => None,
         }
     }
