@@ -379,6 +379,7 @@ pub const PARTS: &[Part] = &[
     long("clones-partial", Cases("test_clones_partial.py"), &[Strace, Binary], "clones from several copies, with missing shards or sites, and after kills"),
     long("joining", Py("joining"), &[Binary], "join tokens; cloned and foreign nodes are refused"),
     long("splits-long", Py("splits"), &[PythonClients, Binary], "more splits and merges, under full load"),
+    long("soak", Cases("test_soak.py"), &[PythonClients, Etcd, Binary], "an hour of load and faults with everything on; resource use levels off"),
     long("install", Py("install"), &[Redis, UnicodeData, Packages], "the tarball, the .deb and cargo install"),
     long("docker", Py("docker"), &[Root, Docker, PythonClients, Redis, Etcd, Curl, PrometheusServer, Shipped],
         "the image and Compose under a real engine: faults, monitoring, 256 MiB and half a core"),

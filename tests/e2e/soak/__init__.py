@@ -1,0 +1,1 @@
+"""The cluster, load, faults and measurements of test_soak.py."""
