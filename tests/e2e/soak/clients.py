@@ -29,6 +29,15 @@ def is_temporary(error: Exception) -> bool:
     return isinstance(error, UnavailableError | OSError | http.client.HTTPException | resp.Lost | resp.NotSent)
 
 
+def _is_temporary_answer(status: int, text: str) -> bool:
+    """The same errors over HTTP. The Consul port sends them with 500, and etcd's name for `BUSY` comes with 429."""
+    if status == HTTPStatus.INTERNAL_SERVER_ERROR:
+        return text.startswith(("No cluster leader", *TEMPORARY_CODES))
+    if status == HTTPStatus.TOO_MANY_REQUESTS:
+        return "etcdserver: too many requests" in text
+    return status in TEMPORARY_STATUSES
+
+
 def log_in(cluster: Cluster, port: int, namespace: str) -> resp.Connection:
     """A Redis connection that has logged in by certificate."""
     connection = resp.Connection(port, tls=cluster.context(USER))
@@ -82,8 +91,7 @@ class Https:
         self.connection.request(method, path, payload, {"Content-Type": "application/json"})
         response = self.connection.getresponse()
         answer, self.headers = response.read(), response.headers
-        # Consul's API reports a missing leader with 500.
-        if response.status in TEMPORARY_STATUSES or b"No cluster leader" in answer:
+        if _is_temporary_answer(response.status, answer.decode(errors="replace")):
             raise UnavailableError(f"{response.status} {answer[:200]!r}")
         is_absent = response.status == HTTPStatus.NOT_FOUND and not answer
         assert response.status == HTTPStatus.OK or is_absent, f"{method} {path}: {response.status} {answer!r}"
