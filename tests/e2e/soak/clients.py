@@ -32,7 +32,7 @@ def is_temporary(error: Exception) -> bool:
 def _is_temporary_answer(status: int, text: str) -> bool:
     """The same errors over HTTP. The Consul port sends them with 500, and etcd's name for `BUSY` comes with 429."""
     if status == HTTPStatus.INTERNAL_SERVER_ERROR:
-        return text.startswith(("No cluster leader", *TEMPORARY_CODES))
+        return text.removeprefix("the outcome is unknown: ").startswith(("No cluster leader", *TEMPORARY_CODES))
     if status == HTTPStatus.TOO_MANY_REQUESTS:
         return "etcdserver: too many requests" in text
     return status in TEMPORARY_STATUSES
