@@ -404,7 +404,9 @@ def test_it_cannot_undo_a_locked_hold(world: World, tmp_path: Path, reach: str) 
         for user in (admin, f"{name}-own-admin"):
             for setting in ("MAXMEMORY 1", "maxmemory-samples 5 maxmemory-policy allkeys-lru"):
                 assert f"legal hold {hold}" in str(system.redis(name, f"CONFIG SET {setting}", user=user))
-        assert system.redis(name, "CONFIG SET maxmemory 0mb maxmemory-policy NoEviction", user=admin) == [{"status": "OK"}]
+        assert system.redis(name, "CONFIG SET maxmemory 0mb maxmemory-policy NoEviction", user=admin) == [
+            {"status": "OK"}
+        ]
         assert "memory value" in str(system.redis(name, "CONFIG SET maxmemory abc", user=admin))
         assert system.redis(name, "CONFIG SET maxmemory 1gb") == [{"status": "OK"}]
         assert system.keys(name) == {"user:7", "note", "memo"}
