@@ -207,6 +207,13 @@ impl Server {
         assembly::start(config, &Signals::NONE)
     }
 
+    /// The running node, for tests that inject events.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn node(&self) -> &Node {
+        &self.node
+    }
+
     /// Transfers leaderships, completes requests in flight, flushes and stops. Takes at most `timeouts.drain`, plus one
     /// flush.
     ///

@@ -26,6 +26,9 @@ pub struct Membership {
     pub map_version: watch::Sender<u64>,
     /// Held while a cluster map is adopted.
     pub(super) adopting: Mutex<()>,
+    /// Held from a change in a peer's reachability or eligibility until the dispatcher and the workers have it. Otherwise a thread that
+    /// is descheduled in between could undo a later change, for good. Taken before `liveness` and the dispatcher's lock.
+    changing: Mutex<()>,
     pub(super) liveness: Mutex<Liveness>,
     /// The peers that were logged as unreachable.
     pub(super) logged_suspects: Mutex<BTreeMap<NodeId, Mono>>,
@@ -53,6 +56,7 @@ impl Membership {
             repair_after: config.placement.repair_after,
             map_version: watch::Sender::new(shared.table().map.version),
             adopting: Mutex::default(),
+            changing: Mutex::default(),
             liveness: Mutex::new(liveness),
             logged_suspects: Mutex::default(),
             outages: Mutex::default(),
@@ -70,6 +74,12 @@ impl Membership {
     #[must_use]
     pub fn alive(&self, id: NodeId) -> bool {
         self.liveness.lock().alive(id)
+    }
+
+    fn change_liveness(&self, change: impl FnOnce(&mut Liveness)) {
+        // The failure detector must not be used after a panic in it.
+        let _guard = AbortOnPanic;
+        change(&mut self.liveness.lock());
     }
 
     fn publish_suspects(&self) {
@@ -136,13 +146,10 @@ impl Node {
 
     /// Runs `f` on the failure detector and carries out its outputs.
     pub fn liveness(&self, wakes: &mut Wakes, f: impl FnOnce(&mut Liveness, &mut Vec<LivenessOutput>)) {
-        let mut out = Vec::new();
-        // The failure detector must not be used after a panic in it.
-        let guard = AbortOnPanic;
-        f(&mut self.membership.liveness.lock(), &mut out);
-        drop(guard);
-        let mut leaders = false;
-        let mut suspects = false;
+        let (mut out, changing) = (Vec::new(), self.membership.changing.lock());
+        self.membership.change_liveness(|liveness| f(liveness, &mut out));
+        let (mut leaders, mut suspects) = (false, false);
+        let (mut map, mut users) = (None, None);
         for output in out {
             match output {
                 LivenessOutput::Send(to, message) => wakes.send(to, message),
@@ -166,8 +173,8 @@ impl Node {
                         self.dispatch(wakes, |dispatcher, out| dispatcher.link_up(id, clock::now(), out));
                     }
                 }
-                LivenessOutput::NewMap(map) => self.adopt_map(&map),
-                LivenessOutput::NewUsers(users) => self.adopt_users(&users),
+                LivenessOutput::NewMap(new) => map = Some(new),
+                LivenessOutput::NewUsers(new) => users = Some(new),
                 LivenessOutput::Eligibility(id, eligibility) => {
                     self.membership.log_eligibility(id, eligibility);
                     self.broadcast_eligibility(id, eligibility);
@@ -177,6 +184,14 @@ impl Node {
         }
         if suspects {
             self.membership.publish_suspects();
+        }
+        // Adopting can take long, and must not hold up heartbeats.
+        drop(changing);
+        if let Some(map) = map {
+            self.adopt_map(&map);
+        }
+        if let Some(users) = users {
+            self.adopt_users(&users);
         }
         if leaders {
             self.leaders_changed(wakes);
@@ -201,7 +216,7 @@ impl Node {
 
     /// Handles an outbound link coming up.
     pub(crate) fn link_up(&self, id: NodeId) {
-        let mut wakes = Wakes::default();
+        let (mut wakes, _changing) = (Wakes::default(), self.membership.changing.lock());
         self.peer_found(id);
         for pause in self.gateway.pauses(clock::now()) {
             self.peers.send(id, PeerMessage::Pause(pause));
@@ -211,7 +226,7 @@ impl Node {
         if self.gateway.tracker.counts().clients > 0 {
             self.peers.send(id, PeerMessage::TrackingOn);
         }
-        self.liveness(&mut wakes, |liveness, _| liveness.link_up(id));
+        self.membership.change_liveness(|liveness| liveness.link_up(id));
         self.resume_forwarding(id, &mut wakes);
         wakes.finish(&self.peers);
         self.membership.publish_suspects();
@@ -219,9 +234,9 @@ impl Node {
 
     /// Handles a broken link from or to a peer, which suggests that its process has died.
     pub(crate) fn link_down(&self, id: NodeId) {
-        let mut wakes = Wakes::default();
+        let (mut wakes, _changing) = (Wakes::default(), self.membership.changing.lock());
         let now = clock::now();
-        self.liveness(&mut wakes, |liveness, _| liveness.link_down(id, now));
+        self.membership.change_liveness(|liveness| liveness.link_down(id, now));
         self.broadcast_to_consensus(|| ConsensusInput::LinkDown(id));
         self.peer_lost(id);
         self.relay.invalidate_client_caches();

@@ -19,5 +19,6 @@ mod one_node;
 mod peers;
 mod pipelining;
 mod streams;
+mod suspicion;
 mod three_nodes;
 mod users;
