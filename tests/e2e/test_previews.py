@@ -1,6 +1,5 @@
 """Every command that destroys data has a preview, and asks on a terminal only. The commands come from the running node."""
 
-import json
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from itertools import count
@@ -169,7 +168,7 @@ def test_it_has_a_preview_and_asks_only_on_a_terminal(system: Managed, tmp_path:
 
     case, before = prepare()
     assert case.shown in system.polder(f"{case.line} --dry-run")
-    assert json.loads(system.polder(f"{case.line} --dry-run --json"))["dry_run"]
+    assert system.printed_json(f"{case.line} --dry-run --json")["dry_run"]
     code, screen = system.on_terminal(case.line, "")
     assert code == USAGE and case.shown in screen.split(QUESTION.decode())[0], screen
     assert not case.accept or system.script(case.line)[0] == USAGE
@@ -191,16 +190,16 @@ def test_raising_a_limit_asks_nothing(system: Managed) -> None:
 
 def test_the_preview_counts_the_audit_records_that_retention_removes(system: Managed) -> None:
     def log() -> Any:
-        return json.loads(system.polder("audit status --json"))
+        return system.printed_json("audit status --json")
 
     system.polder("audit rule add --writes --namespace default")
     while log()["bytes"] < 2 * MIB:
         for _ in range(10):
             system.redis("default", *(f"SET {number:0200} v" for number in range(100)))
     audit_log.flush(system)
-    assert json.loads(system.polder("audit retention --max-age 1h --dry-run --json"))["removed"] == 0
+    assert system.printed_json("audit retention --max-age 1h --dry-run --json")["removed"] == 0
     assert system.script("audit retention --max-size 1KiB --dry-run")[0] == USAGE
-    preview = json.loads(system.polder("audit retention --max-size 1MiB --dry-run --json"))
+    preview = system.printed_json("audit retention --max-size 1MiB --dry-run --json")
     assert log()["base_seq"] == 0 < preview["removed"] < preview["records"]
     system.polder("audit retention --max-size 1MiB")
     proc.wait_for("the removal", lambda: log()["base_seq"] > 0)

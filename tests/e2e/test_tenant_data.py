@@ -46,7 +46,7 @@ def test_a_scoped_erasure_leaves_the_other_tenants_customer_whole(system: Manage
     places = f"{tmp_path}/backups --subject-keys {tmp_path}/keys"
     system.polder(f"backup create --namespace acme --namespace globex --to {places}")
 
-    exported = json.loads(system.polder("privacy export 1042 --namespace acme"))["items"]
+    exported = system.printed_json("privacy export 1042 --namespace acme")["items"]
     assert [item["value"] for item in exported] == ["of-acme"] * 2
     for command in ("export 1042", "erase 1042 --dry-run"):
         assert "globex" in system.polder(f"privacy {command}").partition("Warning")[2]

@@ -60,6 +60,13 @@ class Managed(SecureNodes):
         assert code == 0, (line, said)
         return said
 
+    def printed_json(self, line: str, user: str = "root") -> Any:
+        """The JSON of a command that must succeed. A slow one also reports its progress, on standard error."""
+        options: dict[str, Any] = {"stdin": subprocess.DEVNULL, "capture_output": True, "timeout": ADMIN_SECONDS}
+        done = subprocess.run(self._words(line, user), **options, text=True, check=False)
+        assert done.returncode == 0, (line, done.stdout, done.stderr)
+        return json.loads(done.stdout)
+
     def on_terminal(self, line: str, answer: str) -> tuple[int, str]:
         """The exit code and the screen of a command whose question, if it asks one, gets this answer."""
         keyboard, terminal = pty.openpty()
