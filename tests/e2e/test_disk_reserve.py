@@ -6,10 +6,10 @@ import tempfile
 import pytest
 
 from .harness import proc
+from .harness.full_disks import FULL, MIB, etcdctl, run, send
 from .harness.nodes import Nodes
 from .harness.resp import Connection, ReplyError, ask
 from .harness.small_disks import free_bytes
-from .test_full_disks import FULL, MIB, etcdctl, run, send
 
 
 def restart_with_reserve(system, reserve_mib):

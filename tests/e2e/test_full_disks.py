@@ -5,7 +5,6 @@ import itertools
 import json
 import os
 import re
-import subprocess
 import time
 import urllib.error
 import urllib.request
@@ -14,6 +13,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from .harness import proc, sites
+from .harness.full_disks import FULL, MIB, etcdctl, run, send
 from .harness.nodes import Nodes
 from .harness.resp import Connection, ReplyError, ask
 from .harness.sessions import Sessions
@@ -21,12 +21,10 @@ from .harness.small_disks import DISK_BYTES, SmallDisks, free_bytes, occupy
 from .harness.versions import Model
 from .test_bad_bits import assert_every_replica_is_right, flip, shards_with, stop
 
-MIB = 1 << 20
 USABLE_BYTES = 400 * MIB
 VALUE_BYTES = 100_000
 # Flushes and freed segments make space a few times. After this long without a write, the disks are full for good.
 STEADY_SECONDS = 4
-FULL = "OOM the disk of a majority of replicas is full"
 
 
 @pytest.fixture
@@ -37,17 +35,6 @@ def system():
         with Nodes({"alerts.interval": "500ms"}, disks=mounts, later=1, discovery=True).start() as nodes:
             yield nodes
             assert nodes.dead() == {}
-
-
-def run(system, *words):
-    code, said = system.admin(0, *words)
-    assert code == 0, said
-    return said
-
-
-def etcdctl(system, *words):
-    command = ["etcdctl", f"--endpoints=127.0.0.1:{system.nodes[0].etcd}", *words]
-    return subprocess.run(command, capture_output=True, text=True, check=True).stdout
 
 
 def fill(write):
@@ -113,20 +100,6 @@ def test_reads_and_removals_work_and_writes_return(system):
     model.write_patiently(count)
     assert model.wrong() == []
     proc.wait_for("the alert to end", lambda: "disk-filling" not in system.admin(0, "alerts")[1], every=0.5)
-
-
-def send(method, port, path, body):
-    """The status and body of a response."""
-    headers = {"Content-Type": "application/json"}
-    request = urllib.request.Request(
-        f"http://127.0.0.1:{port}{path}", json.dumps(body).encode(), headers, method=method
-    )
-    try:
-        response = urllib.request.urlopen(request, timeout=proc.DEADLINE_SECONDS)
-    except urllib.error.HTTPError as error:
-        response = error
-    with response:
-        return response.status, response.read().decode()
 
 
 def test_every_port_names_the_full_disk(system):
