@@ -4,24 +4,23 @@ import json
 from collections.abc import Iterator
 
 from . import generators
-from .generators import Sample, redis_benchmark
+from .endpoint import Endpoint
+from .generators import redis_benchmark
+from .meter import Sample
 from .results import Bench, Result, rates
 from .systems import Polder
 
 
-class Auditing:
+class Auditing(Endpoint):
     """One cluster under one audit policy, which is set before each run."""
 
     def __init__(self, system: Polder, name: str, *command: str) -> None:
-        self.system, self.name, self.command = system, name, command
-        self.pids, self.settle = system.pids, system.settle
+        super().__init__(name, system.port, system.pids)
+        self.system, self.command = system, command
 
     def audit(self, *words: str) -> dict:
         """Runs `polder audit`."""
-        code, said = self.system.cluster.admin(0, "audit", *words, "--json")
-        if code != 0:
-            raise RuntimeError(said)
-        return json.loads(said)
+        return json.loads(self.system.admin("audit", *words, "--json"))
 
     def measure(self, requests: int, pipeline: int) -> Sample:
         """Runs SETs, and checks that a rule has recorded every one."""

@@ -11,6 +11,7 @@ from e2e.harness.cluster import BINARY
 from e2e.harness.standby import Follower
 
 from . import generators
+from .meter import median
 from .results import Result
 from .systems import Polder
 
@@ -106,14 +107,14 @@ def rows(bench):
             copied = copy_rate(data, size)
             yield speed("backup", size, copied, timed(system, "backup", "create", "--to", data / "single"))
             for nodes in (1, 3):
-                with Polder(nodes) as target:
+                with Polder(nodes=nodes) as target:
                     restored = timed(target, "restore", "--from", data / "single")
                     yield speed(f"restore into {nodes} node{'s' * (nodes > 1)}", size, copied, restored)
             if size < int(SIZES[-1] * bench.scale):
                 continue
             for job in ("set", "get"):
                 runs = [during(system, data / "schedule", job, bench.size(REQUESTS[job])) for _ in range(bench.runs)]
-                plain, busy = (generators.median(samples) for samples in zip(*runs, strict=True))
+                plain, busy = (median(samples) for samples in zip(*runs, strict=True))
                 share = busy.rate / plain.rate
                 shown = [f"{sample.rate:,.0f}/s · p99 {sample.p99:.1f} ms" for sample in (busy, plain)]
                 yield Result(

@@ -5,7 +5,6 @@ import subprocess
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
-from types import SimpleNamespace
 
 from e2e.harness import proc
 from e2e.harness.resp import Connection, ask
@@ -13,8 +12,9 @@ from e2e.harness.slow_tables import SlowNodes, slow_cluster
 from e2e.memory import metric
 
 from . import generators
+from .cpu import quiet
+from .endpoint import Endpoint
 from .results import Bench, Result
-from .systems import quiet
 
 VALUE_BYTES = 1024
 KEYS = 10 << 20
@@ -65,11 +65,11 @@ def tenant_p99_ms(system: SlowNodes) -> float:
 
 
 @contextmanager
-def cold_mgets(port: int, keys: int) -> Iterator[None]:
+def cold_mgets(target: Endpoint, keys: int) -> Iterator[None]:
     """Sends them without pause, from another process."""
     mget = ("MGET", *["key:__rand_int__"] * MGET_KEYS)
-    words = generators.redis_benchmark_words(mget, MGET_CLIENTS, requests=10**9, keys=keys)
-    with subprocess.Popen(["redis-benchmark", "-p", str(port), *words], stdout=subprocess.DEVNULL) as readers:
+    words = generators.redis_benchmark_words(target, mget, MGET_CLIENTS, pipeline=1, keys=keys)
+    with subprocess.Popen(["redis-benchmark", "-n", str(10**9), *words], stdout=subprocess.DEVNULL) as readers:
         try:
             yield
             if readers.poll() is not None:
@@ -80,7 +80,7 @@ def cold_mgets(port: int, keys: int) -> Iterator[None]:
 
 def traffic(system: SlowNodes, keys: int) -> Iterator[Result]:
     """Reads and writes of cold keys, and what they cost another tenant."""
-    disk, target = system.disk, SimpleNamespace(port=system.nodes[0].redis, pids=system.pids)
+    disk, target = system.disk, Endpoint("Polder", system.nodes[0].redis, system.pids)
     elections = metric(system, 0, "polder_elections_started_total")
     alone = tenant_p99_ms(system)
     # These bring the tables' indexes and filters into the block cache.
@@ -90,7 +90,7 @@ def traffic(system: SlowNodes, keys: int) -> Iterator[Result]:
     each, most = (disk["reads"] - reads) / GETS, disk["most_in_flight"]
     ours = f"{gets.rate:,.0f}/s · p50 {gets.p50:.1f} ms · {each:.2f} reads each · {most} in flight"
     yield Result("GET, 64 clients", ours, "", "", "≤ 1.5 reads, ≥ 32 in flight", each <= 1.5 and most >= 32)
-    with cold_mgets(target.port, keys):
+    with cold_mgets(target, keys):
         beside = tenant_p99_ms(system)
     work, ratio = "A cached tenant's p99 beside cold MGETs, and alone", beside / alone
     yield Result(work, f"{beside:.1f} ms", f"{alone:.1f} ms", f"{ratio:.1f} ×", "≤ 3 ×", ratio <= 3)

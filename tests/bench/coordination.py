@@ -3,7 +3,7 @@
 from . import generators
 from .generators import KEYS
 from .results import Result, rate
-from .systems import Coordination, Etcd, Follower
+from .systems import Coordination, Etcd
 
 SECONDS = 5
 CONNECTIONS = 16
@@ -65,4 +65,4 @@ def rows(bench):
         watched = compare(*watch, seconds=seconds * WATCH_LONGER)
         yield _row(f"from a put to {WATCHERS:,} watchers of its key", watched, [p50, ("p99", "p99", 0.5, False), cpu])
         # Followers are told late what is committed unless they ask: this row would show it.
-        yield _row("the same on a follower", compare(*watch, at=Follower), [("p50", "p50", 1, False), cpu])
+        yield _row("the same on a follower", compare(*watch, at=lambda system: system.endpoint(on_follower=True)), [("p50", "p50", 1, False), cpu])

@@ -9,8 +9,11 @@ from typing import Self
 from e2e.harness import consul, proc
 
 from . import generators
+from .cpu import cpu_seconds
+from .endpoint import Endpoint, System
+from .meter import Sample
 from .results import Bench, Result, rate, rates
-from .systems import Polder, quiet
+from .systems import Polder
 
 SECONDS = 5
 CLIENTS = 64
@@ -41,6 +44,8 @@ AAAA, SRV = 28, 33
 class Registry(Polder):
     """A development cluster, for clients of the node that leads the namespace `registry`."""
 
+    namespace, protocol = "registry", "consul"
+
     def __enter__(self) -> Self:
         super().__enter__()
         self.nodes = self.cluster.nodes
@@ -49,12 +54,8 @@ class Registry(Polder):
         self.cluster.settle()
         return self
 
-    def leader(self) -> consul.Server:
-        """The node that leads."""
-        return self.nodes[self.cluster.wait_leader("registry")]
 
-
-class Consul(consul.RealConsul):
+class Consul(consul.RealConsul, System):
     """Three servers."""
 
     name = "Consul, 3 servers"
@@ -68,20 +69,14 @@ class Consul(consul.RealConsul):
         address = proc.wait_for("a leader", self.client().leader)
         return next(node for node in self.nodes if address.endswith(f":{node.server}"))
 
+    @property
+    def port(self) -> int:
+        """The leader's HTTP port."""
+        return self.leader().consul
+
     def pids(self) -> list[int]:
         """The servers' processes."""
         return [process.pid for process in self.processes.values()]
-
-    def settle(self) -> None:
-        """Waits until background work is over."""
-        quiet(self.pids)
-
-
-class Port:
-    """One port of a system's leader, for the generator."""
-
-    def __init__(self, system: Registry | Consul, kind: str) -> None:
-        self.port, self.pids = getattr(system.leader(), kind), system.pids
 
 
 def put(path: str, body: dict | str) -> tuple[str, ...]:
@@ -91,16 +86,18 @@ def put(path: str, body: dict | str) -> tuple[str, ...]:
 
 def register(ports: list[int], count: int, options: tuple[str, ...]) -> None:
     """Sends each of `count` registrations once."""
-    words = [generators.LOAD, "http-fill", "--ports", ",".join(map(str, ports)), "--keys", str(count), *options]
-    subprocess.run([*words, "--clients", "12"], check=True, stdout=subprocess.DEVNULL, timeout=3600)
+    generators.run_job("http-fill", ports, "--keys", count, *options, "--clients", 12)
 
 
-def compare(bench: Bench, systems: tuple, job: str, options: tuple[str, ...], keys: int = INSTANCES) -> tuple:
+def compare(bench: Bench, systems: tuple, job: str, options: tuple[str, ...], keys: int = INSTANCES) -> list:
     """The median samples of both systems under one job of the generator."""
-    seconds, kind = max(1, round(SECONDS * bench.scale)), "dns" if job == "dns" else "consul"
-    return bench.alternate(
-        *systems, lambda system: generators.load(Port(system, kind), job, seconds, CLIENTS, *options, keys=keys)
-    )
+    seconds = max(1, round(SECONDS * bench.scale))
+
+    def measure(system: Registry | Consul) -> Sample:
+        target = Endpoint(system.name, system.leader().dns, system.pids) if job == "dns" else system
+        return generators.load(target, job, seconds, CLIENTS, *options, keys=keys)
+
+    return bench.alternate(*systems, measure)
 
 
 def writes(bench: Bench) -> Iterator[Result]:
@@ -127,7 +124,7 @@ def reads(bench: Bench) -> Iterator[Result]:
     )
     with Registry() as ours, Consul() as theirs:
         for system in (ours, theirs):
-            register([system.leader().consul], INSTANCES, put("/v1/catalog/register", CATALOG_REGISTRATION))
+            register([system.port], INSTANCES, put("/v1/catalog/register", CATALOG_REGISTRATION))
             system.settle()
         for work, job, options in jobs:
             pair = compare(bench, (ours, theirs), job, options, INSTANCES // INSTANCES_PER_SERVICE)
@@ -138,8 +135,8 @@ def blocking(bench: Bench) -> Iterator[Result]:
     """From sending a registration to each response to the blocking queries for its service."""
     seconds = max(2, round(BLOCKING_SECONDS * bench.scale))
 
-    def measure(system: Registry | Consul) -> generators.Sample:
-        return generators.load(Port(system, "consul"), "consul-blocking", seconds, BLOCKING_QUERIES)
+    def measure(system: Registry | Consul) -> Sample:
+        return generators.load(system, "consul-blocking", seconds, BLOCKING_QUERIES)
 
     with Registry() as ours, Consul() as theirs:
         mine, other = bench.alternate(ours, theirs, measure)
@@ -177,9 +174,10 @@ class CheckCost:
             register([node.consul for node in system.nodes], count, put("/v1/agent/service/register", instance))
             self._wait_until_all_pass(consul.Client(system.nodes[0].consul), count)
             pids = system.pids()
-            before, checks_before = list(map(proc.cpu_seconds, pids)), target.count()
-            time.sleep(seconds)
-            self.percent = [(proc.cpu_seconds(p) - b) / seconds * 100 for p, b in zip(pids, before, strict=True)]
+            checks_before = target.count()
+            with cpu_seconds(pids) as used:
+                time.sleep(seconds)
+            self.percent = [each / seconds * 100 for each in used]
             self.per_second = (target.count() - checks_before) / seconds
             self.mib = [proc.rss_bytes(pid) / MIB for pid in pids]
         print(f"    {system.name}: {self}", flush=True)

@@ -2,10 +2,9 @@
 
 from e2e.harness.encrypted import EncryptedNodes
 
-from . import generators
 from .results import Result
 from .systems import Polder
-from .tls import SETTINGS, WORK, measure
+from .tls import SETTINGS, measurements
 
 SHARE_MIN = 0.85
 
@@ -15,7 +14,6 @@ class Cluster(Polder):
 
     def __init__(self, is_encrypted):
         self.cluster = EncryptedNodes(SETTINGS)
-        self.flags = []
         self.name = "Polder, encrypted" if is_encrypted else "Polder, plain"
         if is_encrypted:
             path, _ = self.cluster.new_key("master.key")
@@ -26,13 +24,7 @@ class Cluster(Polder):
 def rows(bench):
     """The two clusters take turns in every run."""
     with Cluster(True) as encrypted, Cluster(False) as plain:
-        systems = (encrypted, plain)
-        for system in systems:
-            # Not counted: it creates the keys.
-            measure(system, "set", bench.size(300_000), 16)
-        for test, requests, pipeline in WORK:
-            runs = [[measure(s, test, bench.size(requests), pipeline) for s in systems] for _ in range(bench.runs)]
-            medians = [generators.median(samples) for samples in zip(*runs, strict=True)]
+        for test, pipeline, medians in measurements(bench, (encrypted, plain)):
             shown = [f"{sample.rate:,.0f}/s · {sample.cpu:.1f} µs CPU" for sample in medians]
             share = medians[0].rate / medians[1].rate
             work = f"{test.upper()}, pipeline {pipeline}: encrypted beside plain"

@@ -1,13 +1,11 @@
 """A `single` namespace on several shards, beside the same namespace on one."""
 
-import json
 import shutil
 import statistics
 import subprocess
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from types import SimpleNamespace
 
 from e2e.bullmq import PACKAGES, SHOP
 from e2e.harness import proc
@@ -20,6 +18,8 @@ from e2e.harness.slots import tag_for
 from e2e.harness.transfers import Transfers
 
 from . import generators
+from .cpu import cpu_seconds
+from .endpoint import Endpoint
 from .results import Bench, Result
 
 SETTINGS = {"namespaces.cluster.shards": 1}
@@ -51,15 +51,15 @@ def jobs_per_second(port: int, queue: str) -> float:
     return float(subprocess.run(command, capture_output=True, check=True, timeout=proc.DEADLINE_SECONDS).stdout)
 
 
-def ordered_by_key(bench: Bench, grown: SimpleNamespace) -> Result:
+def ordered_by_key(bench: Bench, grown: Endpoint) -> Result:
     """Beside the `sharded` layout, whose clients send each pipeline to one shard's leader."""
 
-    def rate(side: SimpleNamespace) -> float:
-        return generators.redis_benchmark(side, "set", 64, bench.size(200_000), 16, side is not grown).rate
+    def rate(side: Endpoint) -> float:
+        return generators.redis_benchmark(side, "set", 64, bench.size(200_000), 16).rate
 
     with Nodes({"namespaces.cluster.shards": 8}).start() as system:
         system.settle()
-        sharded = SimpleNamespace(cluster_port=system.nodes[0].cluster, pids=system.pids)
+        sharded = Endpoint("sharded", system.nodes[0].cluster, system.pids, is_sharded=True)
         ask(grown.port, "ACL", "SETUSER", "default", "order=key")
         work = "SET, 64 clients, pipelines of 16, order by key"
         result = compare(bench, work, [grown, sharded], rate, 0.85, "`sharded`")
@@ -67,7 +67,7 @@ def ordered_by_key(bench: Bench, grown: SimpleNamespace) -> Result:
     return result
 
 
-def job_cpu_us(side: SimpleNamespace, queues: list[str]) -> float:
+def job_cpu_us(side: Endpoint, queues: list[str]) -> float:
     """The nodes' CPU time for a job. One producer fills the queues in turn, and each worker waits for all of them."""
 
     def work() -> None:
@@ -75,15 +75,14 @@ def job_cpu_us(side: SimpleNamespace, queues: list[str]) -> float:
             while worker.call("BRPOP", *queues, 0)[1] != b"stop":
                 pass
 
-    before = sum(map(proc.cpu_seconds, side.pids()))
-    with ThreadPoolExecutor(WORKERS) as pool, Connection(side.port) as producer:
+    with cpu_seconds(side.pids()) as used, ThreadPoolExecutor(WORKERS) as pool, Connection(side.port) as producer:
         workers = [pool.submit(work) for _ in range(WORKERS)]
         for number in range(JOBS):
             producer.call("LPUSH", queues[number % len(queues)], number)
         producer.call("LPUSH", queues[-1], *["stop"] * WORKERS)
         for worker in workers:
             worker.result()
-    return (sum(map(proc.cpu_seconds, side.pids())) - before) * 1e6 / JOBS
+    return sum(used) * 1e6 / JOBS
 
 
 def requests(bench: Bench) -> Iterator[Result]:
@@ -93,10 +92,10 @@ def requests(bench: Bench) -> Iterator[Result]:
         sides = []
         for system in (grown, whole):
             system.settle()
-            sides.append(SimpleNamespace(port=system.nodes[system.wait_leader() - 1].redis, pids=system.pids))
+            sides.append(Endpoint("Polder", system.nodes[system.wait_leader() - 1].redis, system.pids))
         for test, depth, least in (("set", 1, 0.9), ("get", 1, 0.9), ("set", 16, 0.5), ("get", 16, 0.7)):
 
-            def rate(side: SimpleNamespace, test: str = test, depth: int = depth) -> float:
+            def rate(side: Endpoint, test: str = test, depth: int = depth) -> float:
                 count = bench.size(50_000 if depth == 1 else 200_000)
                 return generators.redis_benchmark(side, test, 64, count, depth).rate
 
@@ -104,7 +103,7 @@ def requests(bench: Bench) -> Iterator[Result]:
             yield compare(bench, work, sides, rate, least)
         counters = ["INCR", "counter:__rand_int__"]
 
-        def counted(side: SimpleNamespace) -> float:
+        def counted(side: Endpoint) -> float:
             return generators.redis_benchmark(side, counters, 64, bench.size(200_000), 16, keys=50).rate
 
         yield compare(bench, "INCR of 50 counters, 64 clients, pipelines of 16", sides, counted, 0.4)
@@ -135,10 +134,8 @@ class Throttled(Confined):
         self.confine("cpu", v1, {"cpu.max": f"{CPU_QUOTA_US} {CPU_PERIOD_US}"})
 
     def sets_per_second(self) -> float:
-        ports = ",".join(str(node.redis) for node in self.nodes)
-        words = ["--ports", ports, "--clients", str(128 * self.count), "--seconds", str(SECONDS)]
-        done = subprocess.run([generators.LOAD, "redis-set", *words], capture_output=True, check=True)
-        return json.loads(done.stdout)["rate"]
+        ports = [node.redis for node in self.nodes]
+        return generators.run_job("redis-set", ports, "--clients", 128 * self.count, "--seconds", SECONDS)["rate"]
 
 
 def scaling(bench: Bench) -> Iterator[Result]:

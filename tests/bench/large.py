@@ -3,15 +3,16 @@
 import os
 import time
 from collections.abc import Iterator
-from types import SimpleNamespace
 
 from e2e.harness import proc
 from e2e.harness.nodes import Nodes
 from e2e.harness.resp import Connection
 
-from . import generators, patterns
+from . import generators
+from .cpu import quiet
 from .results import Bench, Result, rates
-from .systems import Polder, quiet
+from .systems import Polder
+from .valkey import Valkey
 
 VALUE_BYTES = 100_000
 KEYS = 2_000
@@ -29,9 +30,7 @@ def writes(bench: Bench) -> Iterator[Result]:
     """Three nodes beside one Valkey with `appendfsync always`."""
     # Printable, because it is an argument of redis-benchmark. LZ4 finds nothing in it.
     words = ("SET", "key:__rand_int__", os.urandom(VALUE_BYTES // 2).hex())
-    with Polder() as ours, patterns.valkey() as server:
-        port, pids = int(server.client.call("CONFIG", "GET", "port")[1]), lambda: [server.pid]
-        peer = SimpleNamespace(name="Valkey", port=port, pids=pids, settle=lambda: quiet(pids))
+    with Polder() as ours, Valkey() as peer:
         pair = bench.alternate(
             ours, peer, lambda system: generators.redis_benchmark(system, words, CLIENTS, bench.size(WRITES), keys=KEYS)
         )

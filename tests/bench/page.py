@@ -11,6 +11,8 @@ from pathlib import Path
 
 PAGE = Path(__file__).resolve().parents[2] / "docs/reference/benchmarks.md"
 END = "<!-- end of what is measured -->"
+# The columns of most sections.
+HEADINGS = [("work", "Polder", "peer", "ratio")]
 
 # The lines of one table, each as its cells.
 Lines = list[list[str]]

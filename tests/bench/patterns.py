@@ -7,12 +7,11 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
-from e2e.harness import proc
 from e2e.harness.nodes import Nodes
 from e2e.harness.resp import Connection, ReplyError
-from e2e.later_commands import reference
 
 from .results import Bench, Result
+from .valkey import Valkey
 
 PIPELINE = 50
 SIZE = 10_000
@@ -111,11 +110,8 @@ def polder() -> Iterator[Server]:
 
 @contextmanager
 def valkey() -> Iterator[Server]:
-    with reference("valkey-9.1", "valkey-server") as port, Connection(port) as client:
-        client.call("CONFIG", "SET", "appendonly", "yes", "appendfsync", "always")
-        server = Server(client)
-        proc.wait_for("the first rewrite", lambda: server.info("aof_rewrite_in_progress") == 0)
-        yield server
+    with Valkey() as system, Connection(system.port) as client:
+        yield Server(client)
 
 
 def cost(server: Server, pattern: Pattern, size: int) -> float:

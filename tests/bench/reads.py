@@ -1,21 +1,21 @@
 """Reads of a data set that outgrows a small cache, and reads on a follower."""
 
 from . import generators
+from .endpoint import Endpoint
 from .generators import redis_benchmark
 from .results import rates
-from .systems import Polder, Redis
+from .systems import Polder
+from .valkey import Redis
 
 KEYS = 1_000_000
 
 
-class Reader:
+class Reader(Endpoint):
     """Clients of one node, whose reads have the given consistency level."""
 
     def __init__(self, system, index, level):
+        super().__init__(f"{level} reads on node {index + 1}", system.ports[index], system.pids)
         self.system, self.index, self.level = system, index, level
-        self.name = f"{level} reads on node {index + 1}"
-        self.pids, self.settle = system.pids, system.settle
-        self.port = system.cluster.nodes[index].redis
 
     def measure(self, requests, pipeline):
         """Sets the namespace's level, and runs GETs."""

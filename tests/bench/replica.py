@@ -11,7 +11,9 @@ from e2e.harness import proc
 from e2e.harness.replicas import following
 from e2e.harness.resp import Connection
 
-from .generators import Sample, redis_benchmark
+from .endpoint import Endpoint
+from .generators import redis_benchmark
+from .meter import Sample
 from .results import Bench, Result, rates
 from .systems import Polder
 
@@ -22,12 +24,12 @@ PROBE_SECONDS = 0.05
 LAG_MS_MOST = 100
 
 
-class Side:
+class Side(Endpoint):
     """One cluster, with or without a replica during each run."""
 
     def __init__(self, system: Polder, name: str, is_followed: bool) -> None:
-        self.system, self.name, self.is_followed = system, name, is_followed
-        self.pids, self.settle = system.pids, system.settle
+        super().__init__(name, system.port, system.pids)
+        self.system, self.is_followed = system, is_followed
         self.lags_ms: list[float] = []
 
     def measure(self, requests: int, pipeline: int) -> Sample:

@@ -1,8 +1,12 @@
 """What a row is made of, and how both sides are run in turn."""
 
-from dataclasses import dataclass, field
+from collections.abc import Sequence
+from dataclasses import dataclass
 
-from . import generators
+from . import meter
+
+COLUMNS = ("work", "Polder", "peer", "ratio", "target", "verdict")
+VERDICTS = {True: "reached", False: "**falls short**", None: ""}
 
 
 @dataclass
@@ -15,15 +19,26 @@ class Result:
     ratio: str
     least: str
     reached: bool | None
-    details: list[str] = field(default_factory=list)
+    # Replaces the plain wording of `reached`.
+    verdict: str = ""
+    # The cells of its line in the table of CPU and memory, if it has one.
+    usage: Sequence[str] = ()
+
+    def cells(self) -> list[str]:
+        """A cell for each of `COLUMNS`."""
+        return [self.work, self.ours, self.beside, self.ratio, self.least, self.verdict or VERDICTS[self.reached]]
 
 
 class Bench:
     """How often and how much."""
 
-    def __init__(self, runs, scale=1.0):
+    def __init__(self, runs: int, scale: float, seconds: int, queue_elements: int, is_secure: bool) -> None:
         self.runs = runs
         self.scale = scale
+        # Only the speed table uses these.
+        self.seconds = max(1, round(seconds * scale))
+        self.queue_elements = self.size(queue_elements)
+        self.is_secure = is_secure
 
     def size(self, number):
         """A number of requests or keys, scaled."""
@@ -31,15 +46,7 @@ class Bench:
 
     def alternate(self, ours, beside, body):
         """Runs both sides in turn; the medians of each."""
-        mine, theirs = [], []
-        for run in range(self.runs):
-            for system, samples in ((ours, mine), (beside, theirs)):
-                samples.append(body(system))
-                # What it has left to do must not take the cores from the other side.
-                system.settle()
-                s = samples[-1]
-                print(f"    {run + 1} {system.name}: {s.rate:.0f}/s, p50 {s.p50:.2f} ms, {s.cpu:.1f} µs CPU", flush=True)
-        return generators.median(mine), generators.median(theirs)
+        return meter.alternate(self.runs, (ours, beside), body)
 
 
 def rate(sample):

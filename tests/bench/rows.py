@@ -1,16 +1,17 @@
 """The rows of the table: what runs, beside what, and what should be reached."""
 
 import re
-import signal
 import subprocess
 import time
 
 from e2e.harness import cluster, proc
 
 from . import audit, backups, cold, coordination, discovery, encryption, generators, grown, hot, large, patterns, privacy, reads, replica, scaling, sessions, sites, structures, telemetry, tenant_cost, tenants, tls, zookeeper
+from .cpu import cpu_share
 from .generators import redis_benchmark
 from .results import Result, rates, rate
-from .systems import Etcd, Polder, Redis, serving
+from .systems import Etcd, Polder, serving
+from .valkey import Redis
 
 MIB = 1 << 20
 MEMORY_KEYS = 1_000_000
@@ -59,13 +60,14 @@ def one(bench):
 
 def sharded(bench):
     """SET and GET over the sharded ports, beside Redis Cluster."""
-    with Polder() as ours, Redis(fsync="everysec", sharded=True) as theirs:
+    with Polder() as polder, Redis(is_sharded=True) as theirs:
+        ours = polder.sharded_endpoint()
         # redis-benchmark ends within a quarter of a second of the last reply in this mode: runs have to be long.
         for test, requests, least in (("set", 300_000, 0.5), ("get", 800_000, 1.0)):
             for system in (ours, theirs):
                 system.settle()
             pair = bench.alternate(
-                ours, theirs, lambda s, t=test, n=requests: redis_benchmark(s, t, 64, bench.size(n), sharded=True)
+                ours, theirs, lambda s, t=test, n=requests: redis_benchmark(s, t, 64, bench.size(n))
             )
             yield rates(f"{test.upper()}, 64 clients, sharded port", pair, least)
 
@@ -115,9 +117,7 @@ def _idle(system):
     time.sleep(HIBERNATION_SECONDS)
     pids = system.pids()
     rss = max(map(proc.rss_bytes, pids)) / MIB
-    before = sum(map(proc.cpu_seconds, pids))
-    time.sleep(IDLE_SECONDS)
-    share = (sum(map(proc.cpu_seconds, pids)) - before) / IDLE_SECONDS / len(pids) * 100
+    share = cpu_share(system.pids, IDLE_SECONDS) / len(pids) * 100
     return rss, share, f"{rss:.0f} MiB RSS, {share:.1f} % of a core per node"
 
 
@@ -128,9 +128,9 @@ def reopen(bench):
     ours = _reopen_polder(keys, probe)
     with Redis(fsync="everysec") as redis:
         generators.fill(redis.port, "redis-fill", keys)
-        redis.servers.stop(signal.SIGTERM)
+        redis.stop()
         began = time.monotonic()
-        redis.servers.start()
+        redis.start()
         proc.wait_for("redis-server", lambda: serving(redis.port, probe), 600, every=0.005)
         theirs = time.monotonic() - began
     with Etcd(members=1) as etcd_server:

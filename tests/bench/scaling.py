@@ -5,11 +5,11 @@ import subprocess
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
-from e2e.harness import consul, proc
+from e2e.harness import consul
 
+from . import cpu
 from .discovery import CATALOG_REGISTRATION, Consul, Registry, put, register
 from .results import Bench, Result
-from .systems import quiet
 
 # The environment that has grpcio.
 ETCD_PYTHON = Path(__file__).parents[2] / ".cache/venv-etcd/bin/python"
@@ -20,10 +20,10 @@ AGENT_LISTS = 2_000
 
 def cpu_seconds(pids: list[int], work: Callable[[], object]) -> float:
     """What the processes use for `work`, once they are idle."""
-    quiet(lambda: pids)
-    before = sum(map(proc.cpu_seconds, pids))
-    work()
-    return sum(map(proc.cpu_seconds, pids)) - before
+    cpu.quiet(lambda: pids)
+    with cpu.cpu_seconds(pids) as used:
+        work()
+    return sum(used)
 
 
 def result(work: str, ours: float, theirs: float) -> Result:
@@ -34,7 +34,7 @@ def result(work: str, ours: float, theirs: float) -> Result:
 
 def agent_lists(system: Registry | Consul, instances: int) -> float:
     """A caller with one instance lists it, among those of other nodes."""
-    port = system.leader().consul
+    port = system.port
     register([port], instances, put("/v1/catalog/register", CATALOG_REGISTRATION))
     client = consul.Client(port)
     client.register("own", Check={"TTL": "1h", "Status": "passing"})

@@ -7,6 +7,8 @@ from collections.abc import Iterator
 from typing import Any
 
 from . import generators
+from .endpoint import Endpoint
+from .meter import Sample
 from .results import Bench, Result, rates
 from .systems import Polder
 
@@ -25,16 +27,15 @@ def post(system: Polder, path: str, body: dict[str, Any]) -> Any:
         return json.load(response)
 
 
-class Reader:
+class Reader(Endpoint):
     """Clients that send one kind of request to the leader of its namespace."""
 
     def __init__(self, system: Polder, namespace: str, path: str, body: dict[str, Any], *options: str) -> None:
-        self.name, self.pids, self.settle = path, system.pids, system.settle
-        self.port = system.cluster.nodes[system.cluster.wait_leader(namespace)].http
+        super().__init__(path, system.cluster.nodes[system.cluster.wait_leader(namespace)].http, system.pids)
         self.options = ("--method", "POST", "--path", f"/api/v1/{path}", "--header", f"Content-Type: {JSON}", *options)
         self.options += ("--body", json.dumps(body), "--expect", VALUE)
 
-    def measure(self, seconds: int) -> generators.Sample:
+    def measure(self, seconds: int) -> Sample:
         """One run."""
         return generators.load(self, "http", seconds, CLIENTS, *self.options, keys=SESSIONS)
 

@@ -3,7 +3,6 @@
 import statistics
 import time
 from collections.abc import Iterator
-from types import SimpleNamespace
 
 from e2e.harness import proc, sites
 from e2e.harness.resp import Connection
@@ -11,6 +10,8 @@ from e2e.harness.restores import succeeds
 from e2e.harness.scrapes import Scrape
 
 from . import generators
+from .endpoint import Endpoint
+from .meter import Sample
 from .results import Bench, Result
 
 FAR_MS = 150
@@ -20,7 +21,15 @@ CATCH_UP_SECONDS = 600
 PIPELINE = 1000
 
 
-def create(system: sites.Regions, name: str, replicas: int, places: tuple[str, ...] = ("eu", "us")) -> SimpleNamespace:
+class Site(Endpoint):
+    """A namespace's port at its leader. `remote` is the port of a node in us."""
+
+    def __init__(self, system: sites.Regions, name: str, first_port: int) -> None:
+        super().__init__(name, first_port + system.wait_leader(name), system.pids)
+        self.remote = first_port + 1
+
+
+def create(system: sites.Regions, name: str, replicas: int, places: tuple[str, ...] = ("eu", "us")) -> Site:
     """Creates `strong` or an available namespace, and returns its port at the leader in eu."""
     node, port = system.nodes[0], proc.free_base_port(list(range(system.count)))
     if name == "strong":
@@ -41,7 +50,7 @@ def create(system: sites.Regions, name: str, replicas: int, places: tuple[str, .
     else:
         sites.create(node, name, "--port", port, sites=places, replicas=replicas)
     system.settle()
-    return SimpleNamespace(port=port + system.wait_leader(name), remote=port + 1, pids=system.pids)
+    return Site(system, name, port)
 
 
 def catch_up(port: int) -> None:
@@ -61,7 +70,7 @@ def requests(bench: Bench) -> Iterator[Result]:
     with sites.Regions(nodes=9).start() as system:
         site, strong = (create(system, name, 3) for name in ("available", "strong"))
 
-        def run(side: SimpleNamespace, test: str, clients: int, count: int) -> SimpleNamespace:
+        def run(side: Site, test: str, clients: int, count: int) -> Sample:
             catch_up(site.port)
             return generators.redis_benchmark(side, test, clients, bench.size(count))
 
@@ -144,7 +153,7 @@ def absence(bench: Bench) -> Iterator[Result]:
         with Connection(aged.port) as connection:
             proc.wait_for("the keys to expire", lambda: connection.call("DBSIZE") == 0, CATCH_UP_SECONDS, every=0.2)
 
-        def rate(side: SimpleNamespace) -> float:
+        def rate(side: Site) -> float:
             for namespace in (aged, fresh):
                 catch_up(namespace.port)
             return generators.redis_benchmark(side, "set", 64, bench.size(100_000)).rate

@@ -7,9 +7,12 @@ from concurrent.futures import ThreadPoolExecutor
 
 from e2e.harness.resp import Connection, ask
 
-from .generators import KEYS, load, mean, median, redis_benchmark
+from .cpu import cpu_share, quiet
+from .generators import KEYS, load, redis_benchmark
+from .meter import mean, median
 from .results import Result, rates
-from .systems import Polder, Redis, cpu_share, quiet
+from .systems import Polder
+from .valkey import Redis
 
 CLIENTS = 50
 # Of one run, and of one that reads a whole key.

@@ -1,40 +1,131 @@
 """What is measured: each system started the way its users start it, with the processes whose CPU and memory count."""
 
+import http.client
+import json
+import re
 import subprocess
 import tempfile
-import time
+from collections.abc import Sequence
+from contextlib import ExitStack
 from pathlib import Path
+from typing import Self
 
 from e2e.harness import cluster, proc
 from e2e.harness.resp import Lost, NotSent, ReplyError, ask
 
+from .endpoint import Credentials, Endpoint, System
 
-class Polder:
-    """A development cluster. Clients of the co-located namespace connect to the node that leads it."""
 
-    def __init__(self, nodes=3, shards=None, environment=None):
-        arguments = ["--shards", str(shards)] if shards else []
-        self.cluster = cluster.DevCluster(nodes=nodes, arguments=arguments, environment=environment)
+class SecureDevCluster(cluster.DevCluster):
+    """`polder dev --secure`: TLS, logins, encryption at rest and the audit log. Requests log in as root."""
+
+    def __init__(self, nodes: int, arguments: Sequence[str], environment: dict[str, str] | None) -> None:
+        super().__init__(nodes=nodes, arguments=[*arguments, "--secure"], environment=environment)
+        certs = self.data / "data/certs"
+        self.credentials = Credentials(certs / "ca.crt", certs / "client.root.crt", certs / "client.root.key")
+
+    def get(self, index: int, path: str, timeout: float = 6.0) -> tuple[int, bytes]:
+        """An HTTPS GET: status code and body."""
+        node = self.nodes[index]
+        connection = http.client.HTTPSConnection(
+            node.host, node.http, timeout=timeout, context=self.credentials.context
+        )
+        try:
+            connection.request("GET", path)
+            response = connection.getresponse()
+            return response.status, response.read()
+        finally:
+            connection.close()
+
+    def admin(self, index: int, *words: str) -> tuple[int, str]:
+        """A subcommand of `polder`, sent to one node: exit code and output."""
+        code, output = super().admin(index, *words, *self.credentials.flags)
+        return code, output
+
+
+class Polder(System):
+    """A development cluster. Clients connect to the node that currently leads `namespace`, at its port of `protocol`."""
+
+    namespace, protocol = "default", "redis"
+
+    def __init__(
+        self,
+        is_secure: bool = False,
+        *,
+        nodes: int = 3,
+        shards: int | None = None,
+        environment: dict[str, str] | None = None,
+    ) -> None:
         self.name = f"Polder, {nodes} nodes" if nodes > 1 else "Polder, one node"
+        kind = SecureDevCluster if is_secure else cluster.DevCluster
+        self.cluster = kind(nodes=nodes, arguments=["--shards", str(shards)] if shards else [], environment=environment)
+        if isinstance(self.cluster, SecureDevCluster):
+            self.credentials = self.cluster.credentials
 
-    def __enter__(self):
+    def __enter__(self) -> Self:
         self.cluster.start()
-        self.settle()
+        with ExitStack() as on_failure:
+            on_failure.callback(self.cluster.destroy)
+            # With many shards, the leaders take too long to reach their preferred nodes.
+            if "--shards" not in self.cluster.arguments:
+                self.cluster.settle()
+            if isinstance(self.cluster, SecureDevCluster):
+                self._check_security()
+            self.settle()
+            on_failure.pop_all()
         return self
 
     def __exit__(self, *_):
         self.cluster.destroy()
 
-    @property
-    def port(self):
-        """The plain port of the leader, as `polder status` shows it."""
-        leader = proc.wait_for("a leader", lambda: _some(self.cluster.leader("default")), 30)[0]
-        return self.cluster.nodes[leader].redis
+    def _check_security(self) -> None:
+        proc.wait_for("the audit log", lambda: json.loads(self.admin("audit", "status", "--json"))["policy"]["enabled"])
+        nodes = json.loads(self.admin("encryption", "status", "--json"))["nodes"]
+        if not all(node["master_key"] for node in nodes):
+            raise RuntimeError(f"a node is not encrypted: {nodes}")
+
+    def admin(self, *words: str) -> str:
+        """The output of a subcommand of `polder` that must succeed."""
+        code, output = self.cluster.admin(0, *words)
+        if code != 0:
+            raise RuntimeError(f"polder {' '.join(words)}: {output}")
+        return str(output)
+
+    def leader(self) -> cluster.Node:
+        """The node that leads `namespace`."""
+        node: cluster.Node = self.cluster.nodes[self.cluster.wait_leader(self.namespace)]
+        return node
 
     @property
-    def cluster_port(self):
-        """A sharded port; cluster clients find the rest."""
-        return self.cluster.nodes[0].cluster
+    def port(self) -> int:
+        """The leader's port."""
+        return int(getattr(self.leader(), self.protocol))
+
+    @property
+    def ports(self) -> list[int]:
+        """Those of all nodes."""
+        return [getattr(node, self.protocol) for node in self.cluster.nodes]
+
+    def endpoint(self, on_follower: bool = False, may_change_leader: bool = False) -> Endpoint:
+        """The port of the leader or of a follower. Its processes begin with the leader's.
+
+        Its `settle` fails if the leader has changed, unless that is allowed.
+        """
+        leader, count = self.leader().index, self.cluster.count
+        order = [(leader + step) % count for step in range(count)]
+
+        def settle() -> None:
+            self.settle()
+            if not may_change_leader and self.leader().index != leader:
+                raise RuntimeError(f"the leader of `{self.namespace}` changed during the run")
+
+        port, pids = self.ports[order[1 if on_follower else 0]], list(map(self.cluster.pid, order))
+        return Endpoint(self.name, port, lambda: pids, settle=settle, credentials=self.credentials)
+
+    def sharded_endpoint(self) -> Endpoint:
+        """A port for cluster clients, which find the rest."""
+        port, pids = self.cluster.nodes[0].cluster, [self.cluster.pid(node.index) for node in self.cluster.nodes]
+        return Endpoint(self.name, port, lambda: pids, credentials=self.credentials, is_sharded=True)
 
     def pids(self):
         """The node processes."""
@@ -44,66 +135,19 @@ class Polder:
         """Bytes on disk of one replica: the largest of the nodes' data folders."""
         return max(proc.disk_bytes(self.cluster.folder(n.index) / "data") for n in self.cluster.nodes)
 
-    def settle(self):
-        """Waits until background work of what was done before is over."""
-        quiet(self.pids)
+    def memory_budget(self) -> int:
+        """A node's memory budget in bytes, as the node reports it."""
+        metrics = self.cluster.get(0, "/metrics")[1].decode()
+        return int(float(re.findall(r"^polder_memory_budget_bytes (\S+)$", metrics, re.MULTILINE)[0]))
 
 
 class Coordination(Polder):
-    """The same, for clients of etcd: they connect to the node that leads the namespace `coordination`."""
+    """The same, for clients of etcd."""
 
-    @property
-    def port(self):
-        """The leader's port for etcd's protocol."""
-        leader = proc.wait_for("a leader", lambda: _some(self.cluster.leader("coordination")), 30)[0]
-        return self.cluster.nodes[leader].etcd
-
-    @property
-    def ports(self):
-        """Those of all nodes."""
-        return [node.etcd for node in self.cluster.nodes]
+    namespace, protocol = "coordination", "etcd"
 
 
-class Redis:
-    """redis-server alone, or Redis Cluster with three masters and three replicas."""
-
-    def __init__(self, fsync="always", sharded=False):
-        self.servers = cluster.ReferenceRedis(with_cluster=sharded, fsync=fsync)
-        self.sharded = sharded
-        self.name = "Redis Cluster, 3 masters, 3 replicas" if sharded else "redis-server"
-
-    def __enter__(self):
-        self.servers.start()
-        return self
-
-    def __exit__(self, *_):
-        self.servers.destroy()
-
-    @property
-    def port(self):
-        """The server's port."""
-        return self.servers.base
-
-    @property
-    def cluster_port(self):
-        """The first master's port."""
-        return self.servers.nodes[0].cluster
-
-    def pids(self):
-        """The processes that serve."""
-        plain = self.servers.pid(0)
-        return [pid for pid in self.servers.pids() if pid != plain] if self.sharded else [plain]
-
-    def disk(self):
-        """Bytes on disk."""
-        return proc.disk_bytes(self.servers.data / str(self.servers.base))
-
-    def settle(self):
-        """Waits until background work is over."""
-        quiet(self.pids)
-
-
-class Etcd:
+class Etcd(System):
     """etcd, by default three members."""
 
     def __init__(self, members=3):
@@ -173,33 +217,11 @@ class Etcd:
         """The members' processes."""
         return [process.pid for process in self.processes]
 
-    def settle(self):
-        """Waits until background work is over."""
-        quiet(self.pids)
-
-
-class Follower:
-    """`Coordination` or `Etcd` for clients that connect to a node which does not lead."""
-
-    def __init__(self, system):
-        self.port = min(set(system.ports) - {system.port})
-        self.pids = system.pids
-
-
-def cpu_share(pids, seconds):
-    """The share of a core that the processes use together in the next seconds."""
-    before = sum(map(proc.cpu_seconds, pids()))
-    time.sleep(seconds)
-    return (sum(map(proc.cpu_seconds, pids())) - before) / seconds
-
-
-def quiet(pids, share=0.10, seconds=90):
-    """Waits until the processes together use less than a share of a core for a second. False if that takes more than so many."""
-    end = time.monotonic() + seconds
-    while time.monotonic() < end:
-        if cpu_share(pids, 1) < share:
-            return True
-    return False
+    def endpoint(self, on_follower: bool = False) -> Endpoint:
+        """The port of the leader or of a follower. Its processes begin with the leader's."""
+        leader, pids = self.port - self.base, self.pids()
+        port = self.ports[(leader + on_follower) % self.members]
+        return Endpoint(self.name, port, lambda: pids[leader:] + pids[:leader])
 
 
 def serving(port, key):
@@ -208,10 +230,6 @@ def serving(port, key):
         return ask(port, "GET", key, timeout=1.0) is not None
     except (NotSent, Lost, ReplyError):
         return False
-
-
-def _some(value):
-    return None if value is None else [value]
 
 
 def version(command):

@@ -1,16 +1,17 @@
 """The share of their plain rate that SET and GET keep with TLS: three Polder nodes beside Valkey 9.1 with `appendfsync always`."""
 
 import os
-import subprocess
-import tempfile
+from collections.abc import Iterator, Sequence
 
-from e2e.harness import conda, proc
 from e2e.harness.nodes import Nodes
-from e2e.harness.secure import Authority, SecureNodes
+from e2e.harness.secure import SecureNodes
 
-from . import generators
-from .results import Result, rate
-from .systems import Polder, quiet
+from .endpoint import Credentials, System
+from .generators import redis_benchmark
+from .meter import Sample, alternate
+from .results import Bench, Result
+from .systems import Polder
+from .valkey import Valkey, valkey_program
 
 # The command, the requests of one run, and the depth of the pipeline.
 WORK = [("set", 200_000, 1), ("set", 1_000_000, 16), ("get", 400_000, 1), ("get", 2_000_000, 16)]
@@ -23,50 +24,22 @@ class Cluster(Polder):
 
     def __init__(self, is_secure):
         self.cluster = SecureNodes(SETTINGS | {"auth.required": "true"}) if is_secure else Nodes(SETTINGS)
-        self.flags = ["--tls", *self.cluster.flags()] if is_secure else []
+        if isinstance(self.cluster, SecureNodes):
+            self.credentials = Credentials(self.cluster.trusted, *self.cluster.authority.client("root"))
         self.name = "Polder, TLS" if is_secure else "Polder, plain"
 
 
-class Valkey:
-    """One server. With TLS it demands a client certificate."""
+def measurements(bench: Bench, systems: Sequence[System]) -> Iterator[tuple[str, int, list[Sample]]]:
+    """For each row of `WORK`: its command, its pipeline depth, and the median of each system."""
 
-    def __init__(self, is_secure):
-        self.folder = tempfile.TemporaryDirectory(prefix="polder-bench-valkey-")
-        self.port = proc.free_base_port([0])
-        self.name = "Valkey, TLS" if is_secure else "Valkey, plain"
-        self.words, self.flags = f"--port {self.port}", []
-        if is_secure:
-            authority = Authority(f"{self.folder.name}/ca")
-            own, client = authority.node(), authority.client("root")
-            self.words = f"--port 0 --tls-port {self.port} --tls-ca-cert-file {authority.ca}"
-            self.words += f" --tls-cert-file {own[0]} --tls-key-file {own[1]}"
-            self.flags = f"--tls --cacert {authority.ca} --cert {client[0]} --key {client[1]}".split()
+    def run(runs: int, test: str, requests: int, pipeline: int) -> list[Sample]:
+        count, program = bench.size(requests), [valkey_program("benchmark")]
+        return alternate(runs, systems, lambda at: redis_benchmark(at, test, CLIENTS, count, pipeline, program=program))
 
-    def __enter__(self):
-        words = f"{self.words} --bind 127.0.0.1 --dir {self.folder.name} --appendonly yes --appendfsync always".split()
-        program = conda.program("valkey-9.1", "valkey-server")
-        self.process = subprocess.Popen([program, *words, "--save", ""], stdout=subprocess.DEVNULL)
-        proc.wait_for("valkey-server", lambda: proc.listening_inodes(self.port))
-        return self
-
-    def __exit__(self, *_):
-        self.process.kill()
-        self.process.wait()
-        self.folder.cleanup()
-
-    def pids(self):
-        return [self.process.pid]
-
-    def settle(self):
-        quiet(self.pids)
-
-
-def measure(system, test, requests, pipeline):
-    program = [conda.program("valkey-9.1", "valkey-benchmark"), *system.flags]
-    sample = generators.redis_benchmark(system, test, CLIENTS, requests, pipeline, program=program)
-    system.settle()
-    print(f"    {system.name}: {rate(sample)}", flush=True)
-    return sample
+    # Not counted: it creates the keys.
+    run(1, "set", 300_000, 16)
+    for test, requests, pipeline in WORK:
+        yield test, pipeline, run(bench.runs, test, requests, pipeline)
 
 
 def share(plain, secure):
@@ -77,13 +50,7 @@ def share(plain, secure):
 def rows(bench):
     """The four systems take turns in every run."""
     with Cluster(False) as plain, Cluster(True) as secure, Valkey(False) as other, Valkey(True) as other_secure:
-        systems = (plain, secure, other, other_secure)
-        for system in systems:
-            # Not counted: it creates the keys.
-            measure(system, "set", bench.size(300_000), 16)
-        for test, requests, pipeline in WORK:
-            runs = [[measure(s, test, bench.size(requests), pipeline) for s in systems] for _ in range(bench.runs)]
-            medians = [generators.median(samples) for samples in zip(*runs, strict=True)]
+        for test, pipeline, medians in measurements(bench, (plain, secure, other, other_secure)):
             (ours, shown), (theirs, beside) = share(*medians[:2]), share(*medians[2:])
             work = f"{test.upper()}, pipeline {pipeline}: share kept with TLS"
             yield Result(work, shown, beside, f"{ours / theirs:.2f} ×", "1 ×", ours >= theirs)

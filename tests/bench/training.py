@@ -67,8 +67,7 @@ def bench(cluster: DevCluster, options: str) -> None:
 
 
 def load(port: int, job: str, *options: str, keys: int = discovery.INSTANCES) -> None:
-    command = [generators.LOAD, job, "--ports", str(port), "--keys", str(keys), "--seconds", "1", *options]
-    subprocess.run(command, stdout=subprocess.DEVNULL, timeout=TIMEOUT_SECONDS, check=True)
+    generators.run_job(job, [port], "--keys", keys, "--seconds", 1, *options)
 
 
 def strings(cluster: DevCluster) -> None:

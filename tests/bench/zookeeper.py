@@ -12,8 +12,8 @@ from e2e.harness import proc, zookeeper
 from e2e.harness.zookeeper_wire import HOST, four_letters
 
 from . import generators
+from .endpoint import System
 from .results import Bench, Result, rates
-from .systems import quiet
 
 SECONDS = 5
 CLIENTS = 64
@@ -29,7 +29,7 @@ IDLE_SECONDS = 12
 LEVEL_WORK = {"getChildren of 100": "zookeeper-list", "setData and its event": "zookeeper-watch"}
 
 
-class Servers:
+class Servers(System):
     """Three processes. Clients connect to the leader, and idle sessions to all."""
 
     def __init__(self, name: str, ports: list[int], processes: list[int]) -> None:
@@ -43,10 +43,6 @@ class Servers:
     def pids(self) -> list[int]:
         """The processes that serve."""
         return self.processes
-
-    def settle(self) -> None:
-        """Waits until background work is over."""
-        quiet(self.pids)
 
     def memory_mib(self) -> float:
         """The resident size of the largest process."""
@@ -96,8 +92,8 @@ def ensemble() -> Iterator[Servers]:
 @contextmanager
 def idle(servers: Servers, sessions: int, watches: int) -> Iterator[None]:
     """Holds sessions that only ping, with so many watches together."""
-    words = [generators.LOAD, "zookeeper-idle", "--ports", ",".join(map(str, servers.ports))]
-    words += ["--clients", str(sessions), "--watches", str(watches // sessions)]
+    options = ("--clients", sessions, "--watches", watches // sessions)
+    words = generators.load_command("zookeeper-idle", servers.ports, *options)
     with subprocess.Popen(words, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as load:
         if not (load.stdout and load.stdout.readline()):
             raise RuntimeError(f"{servers.name} did not take the sessions")

@@ -3,23 +3,24 @@
 import signal
 import statistics
 import time
+from collections.abc import Iterator
 
 from e2e.harness import proc
 from e2e.harness.resp import Connection
 
-from .deployments import Polder
-from .options import Options
-from .report import Row, Target
+from ..results import Bench, Result
+from ..systems import Polder
+from .report import Target, judged
 
 PAUSE_SECONDS_MAX = 0.25
 
 
-def row(options: Options) -> Row:
+def row(bench: Bench) -> Iterator[Result]:
     """The median of one crash for each run."""
-    with Polder(options.is_secure) as polder:
-        pause = statistics.median(_crash_leader(polder) for _ in range(options.runs))
+    with Polder(bench.is_secure) as polder:
+        pause = statistics.median(_crash_leader(polder) for _ in range(bench.runs))
     target = Target(pause, PAUSE_SECONDS_MAX, is_maximum=True, unit="s")
-    return Row("From a leader's crash to the next write", [f"{pause:.2f} s"], [], [target], [], [])
+    yield judged("From a leader's crash to the next write", [f"{pause:.2f} s"], [], [target])
 
 
 def _crash_leader(polder: Polder) -> float:

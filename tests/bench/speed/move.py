@@ -2,38 +2,40 @@
 
 import statistics
 import time
-from dataclasses import replace
+from collections.abc import Iterator
 
 from e2e.harness import proc
 
+from ..endpoint import System
+from ..meter import Sample, alternate, median
 from ..moves import KEYS, MOVE_SECONDS, NODES, UNLIMITED, VALUE_BYTES, Light, copy_rate, placed, rested
-from .clients import fill
-from .deployments import Endpoint, Polder
-from .meter import Load, Run, measure, summarize
-from .options import Options
-from .report import Row, Target
+from ..results import Bench, Result
+from ..systems import Polder
+from .bulk import fill
+from .report import Target, judged
 
 RATIO_MIN = 0.4
 # An idle node flushes after 30 s, and compacts 10 s later. Until then it looks settled.
 DEFERRED_WORK_SECONDS = 42
 
 
-def move(polder: Polder, victim: int, keys: int, seconds: int) -> tuple[Run, float]:
+def move(polder: Polder, victim: int, keys: int, seconds: int) -> tuple[Sample, float]:
     """Drains a follower. Returns the run, and the clients' p99 in ms during the seconds before it."""
-    endpoint = polder.endpoint()
+    # A drain may move the leadership too, which does not spoil this row.
+    endpoint = polder.endpoint(may_change_leader=True)
     with Light(endpoint.port, endpoint.tls) as light:
         time.sleep(seconds)
         p99_before_ms = light.p99()
 
-    def drain(_: Endpoint) -> Load:
+    def drain(_: System) -> Sample:
         with Light(endpoint.port, endpoint.tls) as light:
             began = time.monotonic()
             polder.admin("cluster", "drain", str(victim))
             proc.wait_for("the replica to move", lambda: victim not in (placed(polder) or [victim]), MOVE_SECONDS)
-            return Load(keys, time.monotonic() - began, p99_ms=light.p99())
+            return Sample(keys / (time.monotonic() - began), keys, p99=light.p99())
 
-    # A drain may move the leadership too, which does not spoil this row.
-    return measure(replace(endpoint, settle=polder.settle), drain), p99_before_ms
+    [run] = alternate(1, [endpoint], drain, until_idle=True)
+    return run, p99_before_ms
 
 
 def undrain(polder: Polder, victim: int) -> None:
@@ -45,31 +47,30 @@ def undrain(polder: Polder, victim: int) -> None:
     polder.settle()
 
 
-def row(options: Options) -> Row:
+def row(bench: Bench) -> Iterator[Result]:
     """One shard holds all the data."""
-    keys = options.size(KEYS)
+    keys = bench.size(KEYS)
     size = keys * VALUE_BYTES
     copies, runs, p99s_before = [], [], []
-    with Polder(options.is_secure, nodes=NODES, environment=UNLIMITED) as polder:
+    with Polder(bench.is_secure, nodes=NODES, environment=UNLIMITED) as polder:
         fill(polder.endpoint(), range(keys), VALUE_BYTES)
         time.sleep(DEFERRED_WORK_SECONDS)
         polder.settle()
-        for remaining in reversed(range(options.runs)):
+        for remaining in reversed(range(bench.runs)):
             copies.append(copy_rate(polder.cluster.data, size))
             shard = polder.cluster.shards("default")[0]
             victim = next(node for node in reversed(shard["replicas"]) if node != shard["leader"])
-            run, p99_before_ms = move(polder, victim, keys, options.seconds)
+            run, p99_before_ms = move(polder, victim, keys, bench.seconds)
             runs.append(run)
             p99s_before.append(p99_before_ms)
             if remaining:
                 undrain(polder, victim)
-    ours, copied = summarize(runs), statistics.median(copies)
-    moved = size / ours.seconds
-    return Row(
+    ours, copied = median(runs), statistics.median(copies)
+    moved = size / statistics.median(run.seconds for run in runs)
+    yield judged(
         f"Moving a replica of {size / (1 << 30):.2g} GiB, beside a synced copy",
-        [f"{moved / 1e6:.0f} MB/s · clients' p99 {statistics.median(p99s_before):.1f} → {ours.p99_ms:.1f} ms"],
+        [f"{moved / 1e6:.0f} MB/s · clients' p99 {statistics.median(p99s_before):.1f} → {ours.p99:.1f} ms"],
         [f"{copied / 1e6:.0f} MB/s"],
         [Target(moved / copied, RATIO_MIN)],
         [ours],
-        [],
     )

@@ -6,6 +6,7 @@ No faults are injected, and the clients only search the replies for elements, to
 
 import re
 import time
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 
 from e2e.harness.client import SAFE, UNKNOWN
@@ -13,11 +14,13 @@ from e2e.harness.resp import ReplyError, encode
 from e2e.harness.slots import tag_for
 from e2e.queues import BATCH, END, QUEUES, RETRY_SECONDS, TAKE
 
-from .clients import Pipeline
-from .deployments import Endpoint, Polder, Valkey
-from .meter import Load, measure
-from .options import Options
-from .report import Row, Target
+from ..endpoint import System
+from ..meter import Sample, alternate
+from ..results import Bench, Result
+from ..systems import Polder
+from ..valkey import Valkey
+from .bulk import Pipeline
+from .report import Target, judged
 
 TIME_RATIO_MAX = 2
 STALL_MS_MAX = 250
@@ -39,7 +42,7 @@ def command(words: tuple[str | int, ...], encoded: list[bytes]) -> bytes:
 class Queue:
     """The client of one queue. It follows redirects, repeats refused batches, and records its slowest batch."""
 
-    def __init__(self, endpoint: Endpoint, port: int, tag: str, size: int) -> None:
+    def __init__(self, endpoint: System, port: int, tag: str, size: int) -> None:
         self.tls, self.size = endpoint.tls, size
         self.key = f"{{{tag}}}:{type(self).__name__}"
         self.connection = Pipeline(port, timeout=GIVE_UP_SECONDS, tls=self.tls)
@@ -140,7 +143,7 @@ class Jobs(Queue):
         self.send(command(("EVAL", END, 2, *keys), [ELEMENT % int(number) for number in numbers]))
 
 
-def run(endpoint: Endpoint, elements: int) -> Load:
+def run(endpoint: System, elements: int) -> Sample:
     """Fills and empties one queue of each kind on each of three shards, which have different leaders."""
     tags = {leader[1]: tag_for(first, last) for first, last, leader, *_ in endpoint.call("CLUSTER", "SLOTS")}
     if len(tags) != QUEUES:
@@ -156,19 +159,20 @@ def run(endpoint: Endpoint, elements: int) -> Load:
     finally:
         for queue in queues:
             queue.connection.close()
-    return Load(elements, time.monotonic() - began, max_ms=max(queue.stall_seconds for queue in queues) * 1e3)
+    stall_ms = max(queue.stall_seconds for queue in queues) * 1e3
+    return Sample(elements / (time.monotonic() - began), elements, longest=stall_ms)
 
 
-def row(options: Options) -> Row:
+def row(bench: Bench) -> Iterator[Result]:
     """Measured once, on fresh clusters."""
-    elements = options.queue_elements
-    with Polder(options.is_secure) as polder:
-        ours = measure(polder.sharded_endpoint(), lambda endpoint: run(endpoint, elements))
-    with Valkey(options.is_secure, is_cluster=True) as valkey:
-        theirs = measure(valkey.endpoint(), lambda endpoint: run(endpoint, elements))
-    cells = ([f"{side.seconds:.1f} s", f"longest stall {side.max_ms:,.0f} ms"] for side in (ours, theirs))
+    elements = bench.queue_elements
+    with Polder(bench.is_secure) as polder:
+        [ours] = alternate(1, [polder.sharded_endpoint()], lambda at: run(at, elements), until_idle=True)
+    with Valkey(bench.is_secure, is_sharded=True) as valkey:
+        [theirs] = alternate(1, [valkey], lambda at: run(at, elements), until_idle=True)
+    mine, other = ([f"{side.seconds:.1f} s", f"longest stall {side.longest:,.0f} ms"] for side in (ours, theirs))
     targets = [
         Target(ours.seconds / theirs.seconds, TIME_RATIO_MAX, is_maximum=True),
-        Target(ours.max_ms, STALL_MS_MAX, is_maximum=True, unit="ms"),
+        Target(ours.longest, STALL_MS_MAX, is_maximum=True, unit="ms"),
     ]
-    return Row(f"Time for {elements:,} queue elements, beside Valkey Cluster", *cells, targets, [ours], [theirs])
+    yield judged(f"Time for {elements:,} queue elements, beside Valkey Cluster", mine, other, targets, [ours], [theirs])

@@ -3,13 +3,13 @@
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from ..page import Lines
-from .meter import Run
+from ..meter import Sample
+from ..results import COLUMNS, VERDICTS, Result
 
 # Runs of the same build differ by more than this, so a smaller miss counts as reached.
 TOLERANCE = 0.10
 HEADINGS = [
-    ("work", "Polder", "peer", "ratio", "target", "verdict"),
+    COLUMNS,
     ("Polder: CPU per operation, µs", "Polder: peak MiB", "peer: CPU per operation, µs", "peer: peak MiB"),
 ]
 
@@ -36,41 +36,38 @@ class Target:
 def verdict(targets: Sequence[Target]) -> str:
     """The verdict on a row, which needs all of its targets."""
     if any(target.miss > target.tolerance for target in targets):
-        return "**falls short**"
-    return "reached" if all(target.miss <= 0 for target in targets) else f"reached, within {TOLERANCE * 100:.0f} %"
+        return VERDICTS[False]
+    return VERDICTS[True] + (f", within {TOLERANCE * 100:.0f} %" if any(target.miss > 0 for target in targets) else "")
 
 
-@dataclass(frozen=True)
-class Row:
-    """A measured row. Where it has several workloads, each list has an item for each."""
-
-    work: str
-    ours: list[str]
-    theirs: list[str]
-    targets: list[Target]
-    our_runs: list[Run]
-    their_runs: list[Run]
-
-    def tables(self) -> list[Lines]:
-        """Its line in each of the tables of `HEADINGS`."""
-        ratios = [f"{target.value:.2f} ×" for target in self.targets if target.unit == "×"]
-        cells = ["; ".join(map(str, items)) for items in (self.ours, self.theirs, ratios, self.targets)]
-        usage = [[*_usage(self.our_runs), *_usage(self.their_runs)]] if self.our_runs else []
-        return [[[self.work, *cells, verdict(self.targets)]], usage]
+def judged(
+    work: str,
+    ours: Sequence[str],
+    theirs: Sequence[str],
+    targets: Sequence[Target],
+    our_runs: Sequence[Sample] = (),
+    their_runs: Sequence[Sample] = (),
+) -> Result:
+    """The result of a row with these targets. Where it has several workloads, each list has an item for each."""
+    ratios = [f"{target.value:.2f} ×" for target in targets if target.unit == "×"]
+    mine, other, ratio, least = ("; ".join(map(str, items)) for items in (ours, theirs, ratios, targets))
+    usage = [*_usage(our_runs), *_usage(their_runs)] if our_runs else []
+    said = verdict(targets)
+    return Result(work, mine, other, ratio, least, said != VERDICTS[False], said, usage)
 
 
-def _usage(runs: list[Run]) -> list[str]:
-    cpu = "; ".join(" / ".join(f"{us:.1f}" for us in run.cpu_us) for run in runs)
+def _usage(runs: Sequence[Sample]) -> list[str]:
+    cpu = "; ".join(" / ".join(f"{us:.1f}" for us in run.process_cpu) for run in runs)
     memory = "; ".join(" / ".join(f"{mib:,.0f}" for mib in run.peak_mib) for run in runs)
     return [cpu, memory]
 
 
-def rate_row(work: str, *comparisons: tuple[tuple[Run, Run], float]) -> Row:
+def rate_row(work: str, *comparisons: tuple[Sequence[Sample], float]) -> Result:
     """A row that compares throughput. Each comparison is the runs of Polder and its peer, and the minimum ratio."""
     ours, theirs = ([pair[side] for pair, _ in comparisons] for side in (0, 1))
     targets = [Target(mine.rate / other.rate, minimum) for (mine, other), minimum in comparisons]
-    return Row(work, list(map(_rate, ours)), list(map(_rate, theirs)), targets, ours, theirs)
+    return judged(work, list(map(_rate, ours)), list(map(_rate, theirs)), targets, ours, theirs)
 
 
-def _rate(run: Run) -> str:
-    return f"{run.rate:,.0f}/s · p50 {run.p50_ms:.2f} · p99 {run.p99_ms:.2f} ms"
+def _rate(run: Sample) -> str:
+    return f"{run.rate:,.0f}/s · p50 {run.p50:.2f} · p99 {run.p99:.2f} ms"
