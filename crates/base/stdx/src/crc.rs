@@ -1,15 +1,20 @@
 //! CRC-32C (Castagnoli), the checksum of every record on disk and every frame between nodes.
 
+use crc_fast::{CrcAlgorithm, Digest};
+
 /// The checksum of `bytes`.
+#[inline]
 #[must_use]
 pub fn crc32c(bytes: &[u8]) -> u32 {
-    crc32c::crc32c(bytes)
+    crc_fast::crc32_iscsi(bytes)
 }
 
 /// The checksum of `prefix ++ bytes`, given the checksum of `prefix`.
 #[must_use]
 pub fn crc32c_append(prefix: u32, bytes: &[u8]) -> u32 {
-    crc32c::crc32c_append(prefix, bytes)
+    let mut digest = Digest::new_with_init_state(CrcAlgorithm::Crc32Iscsi, u64::from(!prefix));
+    digest.update(bytes);
+    digest.finalize() as u32
 }
 
 /// Row `n` has the CRC of each byte followed by `n` zeros, so that the lookups of four bytes do not depend on each other.
@@ -44,6 +49,19 @@ pub fn crc16_xmodem(bytes: &[u8]) -> u16 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn crc32c_equals_the_bitwise_definition_at_every_length_and_split() {
+        let shift = |crc: u32, _| if crc & 1 != 0 { (crc >> 1) ^ 0x82f6_3b78 } else { crc >> 1 };
+        let bytes = Vec::from_iter((0..3000u32).map(|n| (n.wrapping_mul(2_654_435_761) >> 24) as u8));
+        for len in 0..bytes.len() - 8 {
+            let part = &bytes[len % 8..][..len];
+            let bitwise = !part.iter().fold(!0, |crc, byte| (0..8).fold(crc ^ u32::from(*byte), shift));
+            let (head, tail) = part.split_at(len / 3);
+            assert_eq!((crc32c(part), crc32c_append(crc32c(head), tail)), (bitwise, bitwise), "{len}");
+        }
+        assert_eq!(crc32c(b"123456789"), 0xe306_9283);
+    }
 
     #[test]
     fn crc16_equals_the_bitwise_definition_at_every_length() {
