@@ -45,18 +45,77 @@ impl Put for Vec<u8> {
         self.extend_from_slice(&v.to_le_bytes());
     }
     #[inline]
-    fn put_varint(&mut self, mut v: u64) {
-        while v >= 0x80 {
-            self.push((v as u8) | 0x80);
-            v >>= 7;
+    fn put_varint(&mut self, v: u64) {
+        match v {
+            ..0x80 => self.push(v as u8),
+            0x80..0x4000 => self.extend_from_slice(&[v as u8 | 0x80, (v >> 7) as u8]),
+            _ => put_long_varint(self, v),
         }
-        self.push(v as u8);
     }
     #[inline]
     fn put_bytes(&mut self, v: &[u8]) {
         self.put_varint(v.len() as u64);
         self.extend_from_slice(v);
     }
+}
+
+/// The most bytes of a varint.
+const VARINT_BYTES_MAX: usize = 10;
+/// The bit of each byte that says that another byte follows.
+const CONTINUES: u64 = 0x8080_8080_8080_8080;
+
+/// Encodes the first eight bytes at once: IDs and times have that many.
+fn put_long_varint(out: &mut Vec<u8>, v: u64) {
+    let halves = v & 0x0fff_ffff | (v & 0x00ff_ffff_f000_0000) << 4;
+    let quarters = halves & 0x0000_3fff_0000_3fff | (halves & 0x0fff_c000_0fff_c000) << 2;
+    let septets = quarters & 0x007f_007f_007f_007f | (quarters & 0x3f80_3f80_3f80_3f80) << 1;
+    if v >> 56 == 0 {
+        let unused = septets.leading_zeros() / 8;
+        out.extend_from_slice(&(septets | CONTINUES >> 8 >> (8 * unused)).to_le_bytes());
+        out.truncate(out.len() - unused as usize);
+    } else {
+        out.extend_from_slice(&(septets | CONTINUES).to_le_bytes());
+        out.push((v >> 56) as u8);
+        out.extend((v >> 63 == 1).then_some(1));
+    }
+}
+
+/// The LEB128 number at the start of `bytes`, and its length.
+///
+/// # Errors
+/// `Truncated` at the end, `Malformed` beyond 64 bits.
+#[inline]
+pub fn peek_varint(bytes: &[u8]) -> Result<(u64, usize), DecodeError> {
+    match *bytes {
+        [first @ ..0x80, ..] => Ok((first.into(), 1)),
+        [first, second @ ..0x80, ..] => Ok((u64::from(first & 0x7f) | u64::from(second) << 7, 2)),
+        _ => peek_long_varint(bytes),
+    }
+}
+
+fn peek_long_varint(bytes: &[u8]) -> Result<(u64, usize), DecodeError> {
+    let (mut v, mut first) = (0, 0);
+    if let Some(word) = bytes.first_chunk().map(|word| u64::from_le_bytes(*word)) {
+        let ends = !word & CONTINUES;
+        let septets = word & (ends ^ ends.wrapping_sub(1));
+        let quarters = septets & 0x007f_007f_007f_007f | (septets & 0x7f00_7f00_7f00_7f00) >> 1;
+        let halves = quarters & 0x0000_3fff_0000_3fff | (quarters & 0x3fff_0000_3fff_0000) >> 2;
+        (v, first) = (halves & 0x0fff_ffff | (halves & 0x0fff_ffff_0000_0000) >> 4, 8);
+        if ends != 0 {
+            return Ok((v, ends.trailing_zeros() as usize / 8 + 1));
+        }
+    }
+    for at in first..VARINT_BYTES_MAX {
+        let b = *bytes.get(at).ok_or(DecodeError::Truncated)?;
+        if at == VARINT_BYTES_MAX - 1 && b & 0x7f > 1 {
+            return Err(DecodeError::Malformed("varint exceeds 64 bits"));
+        }
+        v |= u64::from(b & 0x7f) << (7 * at);
+        if b < 0x80 {
+            return Ok((v, at + 1));
+        }
+    }
+    Err(DecodeError::Malformed("varint exceeds ten bytes"))
 }
 
 /// Reads primitives from shared bytes; slices taken out share the allocation.
@@ -155,20 +214,9 @@ impl Reader {
     }
 
     fn long_varint(&mut self) -> Result<u64, DecodeError> {
-        const BYTES_MAX: usize = 10;
-        let (rest, mut v) = (&self.bytes[self.at..], 0u64);
-        for at in 0..BYTES_MAX {
-            let b = *rest.get(at).ok_or(DecodeError::Truncated)?;
-            if at == BYTES_MAX - 1 && b & 0x7f > 1 {
-                return Err(DecodeError::Malformed("varint exceeds 64 bits"));
-            }
-            v |= u64::from(b & 0x7f) << (7 * at);
-            if b < 0x80 {
-                self.at += at + 1;
-                return Ok(v);
-            }
-        }
-        Err(DecodeError::Malformed("varint exceeds ten bytes"))
+        let (v, length) = peek_varint(&self.bytes[self.at..])?;
+        self.at += length;
+        Ok(v)
     }
 
     /// A length-prefixed run of bytes.
@@ -196,8 +244,25 @@ impl Reader {
 
 #[cfg(test)]
 mod tests {
-    use super::{DecodeError, Put, Reader};
+    use super::*;
     use bytes::Bytes;
+
+    #[test]
+    fn varints_equal_their_bytewise_definition() {
+        let patterns = [1, u64::MAX, 0x9e37_79b9_7f4a_7c15, 1 << 63, 0x8102_0408_1020_4081];
+        for v in (0..64).flat_map(|shift| patterns.map(|pattern: u64| pattern >> shift)) {
+            let length = (1..VARINT_BYTES_MAX).find(|length| v >> (7 * length) == 0).unwrap_or(VARINT_BYTES_MAX);
+            let byte = |at: usize| (v >> (7 * at)) as u8 & 0x7f | if at + 1 < length { 0x80 } else { 0 };
+            let mut out = Vec::new();
+            out.put_varint(v);
+            assert_eq!(out, Vec::from_iter((0..length).map(byte)), "{v:x}");
+            assert_eq!(peek_varint(&out[..length - 1]), Err(DecodeError::Truncated));
+            for following in [0, 0xff, 0x7f].repeat(4) {
+                assert_eq!(peek_varint(&out), Ok((v, length)), "{v:x}");
+                out.push(following);
+            }
+        }
+    }
 
     #[test]
     fn primitives_round_trip() {

@@ -17,6 +17,17 @@ pub fn crc32c_append(prefix: u32, bytes: &[u8]) -> u32 {
     digest.finalize() as u32
 }
 
+/// The same, and faster for few bytes. It changes the first of them meanwhile, to start the plain checksum from another state.
+#[inline]
+#[must_use]
+pub fn crc32c_append_in_place(prefix: u32, bytes: &mut [u8]) -> u32 {
+    let Some(&first) = bytes.first_chunk::<4>() else { return crc32c_append(prefix, bytes) };
+    bytes[..4].copy_from_slice(&(u32::from_le_bytes(first) ^ prefix).to_le_bytes());
+    let checksum = crc32c(bytes);
+    bytes[..4].copy_from_slice(&first);
+    checksum
+}
+
 /// Row `n` has the CRC of each byte followed by `n` zeros, so that the lookups of four bytes do not depend on each other.
 const CRC16_TABLES: [[u16; 256]; 4] = {
     let mut tables = [[0u16; 256]; 4];
@@ -59,6 +70,8 @@ mod tests {
             let bitwise = !part.iter().fold(!0, |crc, byte| (0..8).fold(crc ^ u32::from(*byte), shift));
             let (head, tail) = part.split_at(len / 3);
             assert_eq!((crc32c(part), crc32c_append(crc32c(head), tail)), (bitwise, bitwise), "{len}");
+            let mut copy = tail.to_vec();
+            assert_eq!((crc32c_append_in_place(crc32c(head), &mut copy), &copy[..]), (bitwise, tail), "{len}");
         }
         assert_eq!(crc32c(b"123456789"), 0xe306_9283);
     }

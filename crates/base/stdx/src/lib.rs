@@ -12,6 +12,7 @@ pub mod id;
 pub mod leading;
 pub mod lineage;
 pub mod rng;
+mod shard_map;
 mod show;
 pub mod time;
 
@@ -20,5 +21,6 @@ pub use escape::{escape, escape_json, escape_lines};
 pub use id::{NodeId, ShardId};
 pub use leading::LeadingBytes;
 pub use rng::Rng;
+pub use shard_map::ShardMap;
 pub use show::{Size, show_skew, show_span, show_step, show_time, show_time_ms};
 pub use time::{Mono, WallMs, WallOffset};

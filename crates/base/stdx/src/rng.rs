@@ -9,6 +9,7 @@ pub struct Rng {
 
 impl Rng {
     /// A generator whose whole future is decided by `seed`.
+    #[inline]
     #[must_use]
     pub fn new(seed: u64) -> Rng {
         // splitmix64 spreads a weak seed over the whole state, which must not be all zero.

@@ -13,19 +13,29 @@ use std::sync::Arc;
 #[derive(Clone, Default)]
 pub struct Args {
     words: Words,
-    key: Key,
+    summary: Summary,
 }
 
 /// The words alone, which take less space to keep.
 pub type Words = Arc<[Bytes]>;
 
-/// The position of the word after the name, if the parser has found it to be the first key. Routing, prefetching and evaluation
-/// all need it. This takes 8 bytes, and an `Option<KeyPosition>` 12.
-#[derive(Clone, Copy, Default)]
-enum Key {
-    #[default]
-    Unknown,
-    At(Slot, u32),
+/// What the parser has found out about the words, for routing, queues, prefetching and evaluation. It takes 8 bytes; options would take 16.
+#[derive(Clone, Copy)]
+struct Summary {
+    /// The position of the word after the name, if that is the first key.
+    slot: Slot,
+    hash: u32,
+    /// The size of the words; 0 if it is unknown or larger.
+    bytes: u16,
+}
+
+const NO_SLOT: Slot = Slot(u16::MAX);
+
+impl Default for Summary {
+    #[inline]
+    fn default() -> Summary {
+        Summary { slot: NO_SLOT, hash: 0, bytes: 0 }
+    }
 }
 
 impl Args {
@@ -36,20 +46,39 @@ impl Args {
         self.words.clone()
     }
 
+    /// The size of its words.
+    #[inline]
+    #[must_use]
+    pub fn size_bytes(&self) -> usize {
+        if self.summary.bytes > 0 { self.summary.bytes.into() } else { size_of_words(&self.words) }
+    }
+
+    /// Returns the size of its words, and keeps it.
+    #[inline]
+    pub(crate) fn measure(&mut self) -> usize {
+        let bytes = self.words.iter().map(Bytes::len).sum();
+        self.summary.bytes = u16::try_from(bytes).unwrap_or(0);
+        bytes
+    }
+
     /// Hashes the word after the name, which must exist.
     #[inline]
     pub(crate) fn locate_key(&mut self) {
-        let KeyPosition { slot, hash } = KeyPosition::of(&self.words[1]);
-        self.key = Key::At(slot, hash);
+        KeyPosition { slot: self.summary.slot, hash: self.summary.hash } = KeyPosition::of(&self.words[1]);
     }
 
     /// The first key and its position, if the parser has hashed it.
     #[inline]
     #[must_use]
     pub fn located_key(&self) -> Option<(&[u8], KeyPosition)> {
-        let Key::At(slot, hash) = self.key else { return None };
-        Some((&self.words.get(1)?[..], KeyPosition { slot, hash }))
+        let Summary { slot, hash, .. } = self.summary;
+        Some((&self.words.get(1).filter(|_| slot != NO_SLOT)?[..], KeyPosition { slot, hash }))
     }
+}
+
+#[cold]
+fn size_of_words(words: &[Bytes]) -> usize {
+    words.iter().map(Bytes::len).sum()
 }
 
 impl PartialEq for Args {
@@ -71,7 +100,7 @@ impl Deref for Args {
 
 impl DerefMut for Args {
     fn deref_mut(&mut self) -> &mut [Bytes] {
-        self.key = Key::Unknown;
+        self.summary = Summary::default();
         Arc::make_mut(&mut self.words)
     }
 }
@@ -79,19 +108,19 @@ impl DerefMut for Args {
 impl FromIterator<Bytes> for Args {
     #[inline]
     fn from_iter<I: IntoIterator<Item = Bytes>>(words: I) -> Args {
-        Args { words: words.into_iter().collect(), key: Key::Unknown }
+        Args { words: words.into_iter().collect(), summary: Summary::default() }
     }
 }
 
 impl From<Words> for Args {
     fn from(words: Words) -> Args {
-        Args { words, key: Key::Unknown }
+        Args { words, summary: Summary::default() }
     }
 }
 
 impl From<Vec<Bytes>> for Args {
     fn from(words: Vec<Bytes>) -> Args {
-        Args { words: words.into(), key: Key::Unknown }
+        Args { words: words.into(), summary: Summary::default() }
     }
 }
 
@@ -129,5 +158,16 @@ mod tests {
         assert_eq!(command.args.located_key(), Some((&b"old"[..], KeyPosition::of(b"old"))));
         command.args[1] = Bytes::from("new");
         assert_eq!(command.locate_first_key(), Some((&b"new"[..], KeyPosition::of(b"new"))));
+    }
+
+    #[test]
+    fn the_size_follows_a_changed_word_of_any_length() {
+        let mut command = crate::Command::parse(Args::from_iter(["SET", "k", "v"].map(Bytes::from))).unwrap();
+        for length in [2, 65_531, 65_532, 65_533, 0] {
+            command.args[2] = vec![0; length].into();
+            assert_eq!(command.size_bytes(), 4 + length);
+            command = crate::Command::parse(command.args).unwrap();
+            assert_eq!(command.size_bytes(), 4 + length);
+        }
     }
 }

@@ -60,8 +60,6 @@ pub use table::{
 };
 pub use table::{Asks, ChannelKind, Channels, Combine, ServedBy, Trait};
 
-use bytes::Bytes;
-
 /// Longest key, and longest name of a stream's group or consumer, in bytes. Every change of a key logs its name.
 pub const MAX_KEY_BYTES: usize = 4 * 1024 * 1024;
 
@@ -138,6 +136,6 @@ impl Command {
     #[inline]
     #[must_use]
     pub fn size_bytes(&self) -> usize {
-        self.args.iter().map(Bytes::len).sum()
+        self.args.size_bytes()
     }
 }

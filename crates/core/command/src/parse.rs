@@ -27,12 +27,13 @@ impl Command {
     /// As `parse`.
     #[inline]
     pub fn checked(mut args: Args) -> Parsed {
+        let is_short = args.measure() <= MAX_PATTERN_BYTES;
         // Almost every command has no subcommand and only short words, which spares it the walk over its keys.
         if let Some(spec) = args.first().and_then(|name| find_command(name))
             && spec.children == 0
             && spec.served
             && spec.arity.allows(args.len())
-            && args.iter().all(|word| word.len() <= MAX_PATTERN_BYTES)
+            && (is_short || args.iter().all(|word| word.len() <= MAX_PATTERN_BYTES))
         {
             if spec.has_one_key && spec.key_range.first == 1 && args.len() > 1 {
                 args.locate_key();

@@ -114,6 +114,6 @@ impl From<i64> for Reply {
 impl From<Option<Bytes>> for Reply {
     #[inline]
     fn from(v: Option<Bytes>) -> Reply {
-        v.map_or(Reply::Null, Reply::Bulk)
+        if let Some(bytes) = v { Reply::Bulk(bytes) } else { Reply::Null }
     }
 }

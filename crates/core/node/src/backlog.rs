@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use state::{Backlog, backlogs, find_streams, stream_written};
 use std::collections::BTreeSet;
 use stdx::WallMs;
-use storage::Batch;
+use storage::OpRef;
 
 /// The most streams that are tracked per shard.
 const STREAMS_MAX: usize = 256;
@@ -31,10 +31,9 @@ impl Default for Streams {
 }
 
 impl Streams {
-    /// Notes the streams that applied batches have written.
-    pub fn note(&self, batches: &[Batch]) {
-        let written = batches.iter().flat_map(|batch| &batch.ops).filter_map(stream_written);
-        written.for_each(|key| _ = self.add(key));
+    /// Notes the streams that applied changes have written.
+    pub fn note<'a>(&self, changes: impl IntoIterator<Item = OpRef<'a>>) {
+        changes.into_iter().filter_map(stream_written).for_each(|key| _ = self.add(key));
     }
 
     /// Returns `false` if the table is full.
@@ -115,16 +114,16 @@ mod tests {
     fn streams_with_a_backlog_keep_their_place() {
         let streams = Streams::default();
         let number = |key: &Bytes| usize::from_be_bytes(key[1..].try_into().unwrap());
-        streams.note(&[written(1), written(2), written(1)]);
-        streams.note(&[Batch { ops: vec![Op::Put(Bytes::from_static(b"\x10k"), Bytes::from_static(b"\x01v"))] }]);
+        streams.note([written(1), written(2), written(1)].iter().flatten());
+        streams.note(&Batch { ops: vec![Op::Put(Bytes::from_static(b"\x10k"), Bytes::from_static(b"\x01v"))] });
         let found = streams.look(|key| if number(key) == 1 { vec![backlog(0)] } else { Vec::new() });
         assert_eq!(found.len(), 1, "one has a group, and a string is no stream");
         for n in 0..2 * STREAMS_MAX {
-            streams.note(&[written(n)]);
+            streams.note(&written(n));
         }
         let look = || streams.look(|key| vec![backlog(u64::from(number(key) % 2 == 0))]).len();
         assert_eq!((look(), look()), (STREAMS_MAX, STREAMS_MAX / 2), "without one they made room");
-        streams.note(&[written(usize::MAX)]);
+        streams.note(&written(usize::MAX));
         assert_eq!(look(), STREAMS_MAX / 2 + 1);
     }
 }

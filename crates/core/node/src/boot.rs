@@ -9,9 +9,8 @@ use crate::shared::ShardHandle;
 use crate::worker::{Placement, ReplicaBoot, discard_log_records, is_repairable};
 use cluster::{ClusterMap, Layout};
 use consensus::{HardState, Membership, Restored};
-use std::collections::BTreeMap;
 use std::sync::Arc;
-use stdx::{Mono, NodeId, ShardId};
+use stdx::{Mono, NodeId, ShardId, ShardMap};
 use storage::log::{Damage, LogReader, Record, Recovered, RecoveredGroup, WriteSet};
 use storage::{Applied, Disk, EngineError, Replica, Store};
 
@@ -82,7 +81,7 @@ pub fn boot<D: Disk>(
     now: Mono,
 ) -> Result<Boot, EngineError> {
     let mut workers: Vec<WorkerBoot> = logs.iter().map(|_| WorkerBoot::default()).collect();
-    let mut handles = BTreeMap::new();
+    let mut handles = ShardMap::default();
     let mut rebuilt = Vec::new();
     let origin_of = |shard: ShardId| {
         let is_initial_member = map.shards[&shard.0].may_bootstrap(node, engine);

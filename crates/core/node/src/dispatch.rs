@@ -33,7 +33,7 @@ pub use postponed::Postponed;
 
 use crate::io::Task;
 use crate::prefix::DroppedWrites;
-use crate::routes::Shared;
+use crate::routes::{RouteTable, Shared};
 use cluster::{Feature, PeerMessage, Unblock};
 use command::{Fault, Reply, Scope, SessionId};
 use forwarded::{Forwarded, StreamState};
@@ -127,6 +127,8 @@ fn differ_in_slot<R>(one: &Flight<R>, other: &Flight<R>) -> bool {
 #[derive(Debug)]
 pub struct Dispatcher<R> {
     shared: Arc<Shared>,
+    /// The route table, and the version at which it was taken.
+    routes: (u64, Arc<RouteTable>),
     leader_wait: Duration,
     links: BTreeSet<NodeId>,
     parked: BTreeMap<ShardId, VecDeque<Parked<R>>>,
@@ -157,6 +159,7 @@ impl<R> Dispatcher<R> {
     #[must_use]
     pub fn new(shared: Arc<Shared>, leader_wait: Duration, first_id: u64) -> Dispatcher<R> {
         Dispatcher {
+            routes: (shared.version(), shared.table()),
             shared,
             leader_wait,
             links: BTreeSet::new(),
@@ -322,6 +325,8 @@ impl<R> Dispatcher<R> {
 
     /// Handles timeouts and retries.
     pub fn tick(&mut self, now: Mono, out: &mut Vec<DispatchOutput<R>>) {
+        // An old table keeps the replicas that have left this node in memory.
+        self.follow_routes();
         self.resend_from_deposed(now, out);
         self.unpark(now, out);
         self.expire_replica_reads(now, out);
@@ -383,7 +388,8 @@ impl<R> Dispatcher<R> {
         if now >= flight.task.deadline {
             return self.fail(flight, Fault::Deadline, out);
         }
-        let (table, shard) = (self.shared.table(), flight.task.request.shard);
+        self.follow_routes();
+        let (table, shard) = (&self.routes.1, flight.task.request.shard);
         self.is_exactly_once = table.map.cluster_version.allows(Feature::ExactlyOnce);
         if table.map.retired.contains_key(&shard.0) {
             return self.park(Parked { flight, since, not_before: now }, out);
@@ -396,17 +402,25 @@ impl<R> Dispatcher<R> {
         // A worker could fail a request after later ones of its connection have gone to the next leader.
         let is_in_pipeline = flight.task.place.is_some() && self.is_exactly_once;
         let stays_tracked = pinned_to.is_some() || flight.is_resend || flight.has_parked_successors || is_in_pipeline;
+        let worker = handle.worker;
         match handle.leader() {
             Some(leader) if leader == self.shared.node && !stays_tracked => {
                 self.close(&flight);
                 let task = Task { may_be_overtaken: true, ..flight.task };
-                out.push(DispatchOutput::Local { worker: handle.worker, task })
+                out.push(DispatchOutput::Local { worker, task })
             }
             Some(leader) if self.reaches(leader) && is_free(leader) => self.forward(leader, flight, now, out),
             None if gives_up && now.since(handle.leaderless_since()) > self.leader_wait => {
                 self.fail(flight, Fault::NoLeader, out)
             }
             _ => self.park(Parked { flight, since, not_before: now }, out),
+        }
+    }
+
+    fn follow_routes(&mut self) {
+        let version = self.shared.version();
+        if self.routes.0 != version {
+            self.routes = (version, self.shared.table());
         }
     }
 

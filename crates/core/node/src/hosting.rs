@@ -13,9 +13,8 @@ use crate::shared::ShardHandle;
 use crate::worker::{Placement, ReplicaBoot};
 use cluster::{ClusterMap, Layout, ShardRecord};
 use consensus::{Membership, Restored};
-use std::collections::BTreeMap;
 use std::sync::Arc;
-use stdx::{Mono, NodeId, ShardId};
+use stdx::{Mono, NodeId, ShardId, ShardMap};
 use storage::{Applied, EngineError, Store};
 
 /// The changes that a map requires, in the order in which to apply them.
@@ -93,7 +92,7 @@ fn new_handle(
     shard: ShardId,
     record: &ShardRecord,
     map: &ClusterMap,
-    others: &BTreeMap<ShardId, Arc<ShardHandle>>,
+    others: &ShardMap<Arc<ShardHandle>>,
     workers: usize,
     now: Mono,
 ) -> Arc<ShardHandle> {
@@ -142,6 +141,7 @@ fn replacement_handle(old: &ShardHandle, local: Option<Local>, now: Mono) -> Arc
 mod tests {
     use super::*;
     use cluster::{AdminCommand, NodeRecord, bootstrap};
+    use std::collections::BTreeMap;
     use storage::{MemEngine, StoreOptions};
 
     #[test]

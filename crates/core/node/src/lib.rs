@@ -70,7 +70,7 @@ pub use memory::{LARGE_BYTES, MemoryBudget, Reservation, WRITE_COPIES};
 pub use milestone::{Milestone, Stamper};
 pub use prefetch::{prefetch_commands, prefetch_tasks};
 pub use prefix::Place;
-pub use read::{Read, SnapshotRead, is_in_memory, read};
+pub use read::{Attempt, Read, ReadTerms, RunReader, SnapshotRead, is_in_memory, read};
 pub use recent_messages::{MESSAGE_WAIT_MAX, RecentMessages};
 pub use replica::WaitReason;
 pub use requested_check::{CheckResult, RequestedCheck};

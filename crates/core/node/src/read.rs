@@ -12,22 +12,25 @@
 //! Invariant: nothing reads for long or waits for the disk under the lock, because applying waits for it. The snapshot is taken before `read` returns, so a long
 //! read keeps its place among the commands of its connection.
 
+mod metered;
+mod run;
+
+pub use run::RunReader;
+
 use crate::known_long::KnownLong;
 use crate::local::Local;
 use crate::memory::{LARGE_BYTES, MemoryBudget};
 use crate::shared::ShardHandle;
 use crate::validated_reads::validate;
-use bytes::Bytes;
 use cluster::{Control, Freshness, Layout, NamespaceId, Request, Work};
 use command::{Command, Fault, Reply, Scope, SlotRange};
+use metered::Metered;
 use state::cross_shard::is_confined;
 use state::{Directory, Env};
-use std::cell::Cell;
 use std::fmt;
-use std::ops::ControlFlow;
 use std::sync::Arc;
-use stdx::{Mono, Rng, ShardId, WallMs};
-use storage::{EngineError, Miss, ReplicaSnapshot, View, Visit, without_waiting};
+use stdx::{Mono, ShardId, WallMs};
+use storage::{EngineError, Miss, ReadGuard, ReplicaSnapshot, View, without_waiting};
 
 /// The most bytes that may be read under the lock: about 10,000 small records, which take some milliseconds.
 pub(crate) const BRIEF_BYTES: usize = 10_000 * RECORD_BYTES;
@@ -60,20 +63,9 @@ pub fn read(handle: &ShardHandle, request: &Request, memory: &MemoryBudget, now:
         let Work::Control(Control::Validate(keys)) = &request.work else { return Read::Pass };
         return Read::Done(validate(handle, request.db, keys, now, wall), 0);
     };
-    if !handle.is_fresh(request.freshness, now)
-        || is_ahead_of_replica(handle, request)
-        || (request.freshness == Freshness::Latest && handle.is_behind_followers())
-    {
-        return Read::Pass;
-    }
-    match attempt(handle, local, request, wall, now.0) {
-        Attempt::Done(reply, _, true) if memory.is_exhausted() && reply.size_bytes() >= LARGE_BYTES => {}
-        Attempt::Done(reply, applied, _) => return Read::Done(reply, handle.reply_index(request.freshness, applied)),
-        Attempt::TooLong => {}
-        Attempt::Miss(miss) => return Read::Miss(miss),
-        Attempt::Pass => return Read::Pass,
-    }
-    read_from_snapshot(handle, request, now, wall)
+    let locked = Locked::if_fresh(handle, local, ReadTerms::of(request), now, wall);
+    let attempt = locked.map_or(Attempt::Pass, |mut locked| locked.attempt_if_caught_up(&request.work, now.0));
+    attempt.finish(handle, request, memory, now, wall)
 }
 
 /// Whether the local replica can look up the command's first uncached key without the disk. From now on it caches writes, like one that was read.
@@ -97,11 +89,12 @@ fn read_from_snapshot(handle: &ShardHandle, request: &Request, now: Mono, wall: 
 
 /// Whether a weak read is for a slot that a merge has brought to the shard, while neither this node's map nor its replica knows of that merge.
 /// The replica would report the key as missing. A leader under its lease cannot be so far behind.
-fn is_ahead_of_replica(handle: &ShardHandle, request: &Request) -> bool {
-    request.freshness != Freshness::Latest
+#[inline]
+fn is_ahead_of_replica(handle: &ShardHandle, work: &Work, freshness: Freshness) -> bool {
+    freshness != Freshness::Latest
         && handle.layout == Layout::Sharded
         && handle.held().is_none()
-        && matches!(request.work.scope(), Scope::Slot(slot) if !handle.extent().slots.contains(slot))
+        && matches!(work.scope(), Scope::Slot(slot) if !handle.extent().slots.contains(slot))
 }
 
 /// Whether applied state alone may answer it.
@@ -117,17 +110,61 @@ pub(crate) fn is_read_only(work: &Work) -> bool {
     }
 }
 
+/// What a read's reply depends on, besides its work and the replica.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct ReadTerms {
+    /// The selected database.
+    pub db: u16,
+    /// The RESP version.
+    pub resp: u8,
+    /// How fresh the replica must be.
+    pub freshness: Freshness,
+}
+
+impl ReadTerms {
+    fn of(request: &Request) -> ReadTerms {
+        ReadTerms { db: request.db, resp: request.resp, freshness: request.freshness }
+    }
+}
+
 /// The outcome of reading under the lock.
-pub(crate) enum Attempt {
+#[derive(Debug)]
+pub enum Attempt {
     /// The reply, the applied index, and whether enough was read for the reply to be large.
     Done(Reply, u64, bool),
+    /// It has to run from a snapshot.
     TooLong,
+    /// Its data is not in memory.
     Miss(Miss),
+    /// This replica cannot answer it.
     Pass,
 }
 
+impl Attempt {
+    /// The outcome of the request that was attempted on a fresh replica. The caller has released the lock.
+    #[must_use]
+    pub fn finish(
+        self,
+        handle: &ShardHandle,
+        request: &Request,
+        memory: &MemoryBudget,
+        now: Mono,
+        wall: WallMs,
+    ) -> Read {
+        match self {
+            Attempt::Done(reply, _, true) if memory.is_exhausted() && reply.size_bytes() >= LARGE_BYTES => {}
+            Attempt::Done(reply, applied, _) => {
+                return Read::Done(reply, handle.reply_index(request.freshness, applied));
+            }
+            Attempt::TooLong => {}
+            Attempt::Miss(miss) => return Read::Miss(miss),
+            Attempt::Pass => return Read::Pass,
+        }
+        read_from_snapshot(handle, request, now, wall)
+    }
+}
+
 /// Reads under the lock, without asking how fresh the replica is. Random replies follow from `seed`.
-#[inline(always)]
 pub(crate) fn attempt(handle: &ShardHandle, local: &Local, request: &Request, wall: WallMs, seed: u64) -> Attempt {
     attempt_in(|env| env, handle, local, request, wall, seed)
 }
@@ -142,50 +179,99 @@ pub(crate) fn attempt_in(
     wall: WallMs,
     seed: u64,
 ) -> Attempt {
-    let view = local.replica.read();
-    // Asked under the lock: slots that were given away may be deleted in part.
-    let held = local.directory.held();
-    if !holds(handle, &local.directory, request, held) {
-        return Attempt::Pass;
+    let mut locked = Locked::new(handle, local, ReadTerms::of(request), wall);
+    locked.env = adjust(locked.env);
+    locked.attempt(&request.work, seed)
+}
+
+/// A replica under its read lock, with what all reads on the same terms share.
+struct Locked<'a> {
+    handle: &'a ShardHandle,
+    local: &'a Local,
+    view: ReadGuard<'a>,
+    terms: ReadTerms,
+    /// Asked under the lock: slots that were given away may be deleted in part.
+    held: Option<SlotRange>,
+    env: Env,
+    /// What its reads have counted.
+    bytes: usize,
+}
+
+impl<'a> Locked<'a> {
+    #[inline(always)]
+    fn new(handle: &'a ShardHandle, local: &'a Local, terms: ReadTerms, wall: WallMs) -> Locked<'a> {
+        let view = local.replica.read();
+        let held = local.directory.held();
+        let env = env(handle, terms, held, wall, view.applied().stamp_ms);
+        Locked { handle, local, view, terms, held, env, bytes: 0 }
     }
-    handle.uses().note(seed, || request.work.scope());
-    if matches!(&request.work, Work::Single(command) if command.spec.has_keys()) {
-        local.replica.note_client_read();
+
+    #[inline(always)]
+    fn if_fresh(handle: &'a ShardHandle, local: &'a Local, terms: ReadTerms, now: Mono, wall: WallMs) -> Option<Self> {
+        let is_fresh = handle.is_fresh(terms.freshness, now)
+            && !(terms.freshness == Freshness::Latest && handle.is_behind_followers());
+        is_fresh.then(|| Locked::new(handle, local, terms, wall))
     }
-    if handle.known_long.contains(&request.work) {
-        return Attempt::TooLong;
+
+    #[inline(always)]
+    fn attempt_if_caught_up(&mut self, work: &Work, seed: u64) -> Attempt {
+        if is_ahead_of_replica(self.handle, work, self.terms.freshness) {
+            Attempt::Pass
+        } else {
+            self.attempt(work, seed)
+        }
     }
-    let applied = view.applied();
-    let metered = Metered::new(&view, BRIEF_BYTES, &|| false);
-    let env = adjust(env(handle, request, held, wall, applied.stamp_ms));
-    let reply = match without_waiting(|| evaluate(&request.work, &metered, &local.directory, env, seed)) {
-        Ok(reply) => reply,
-        Err(miss) => return Attempt::Miss(miss),
-    };
-    if metered.is_long() {
-        handle.known_long.insert(&request.work);
-    }
-    match reply {
-        _ if metered.is_stopped.get() => Attempt::TooLong,
-        Ok(Some(reply)) => Attempt::Done(reply, applied.index, metered.bytes.get() >= LARGE_BYTES),
-        Ok(None) | Err(_) => Attempt::Pass,
+
+    #[inline(always)]
+    fn attempt(&mut self, work: &Work, seed: u64) -> Attempt {
+        let Locked { handle, local, .. } = *self;
+        if !holds(handle, &local.directory, work, self.terms.freshness, self.held, self.env.slots) {
+            return Attempt::Pass;
+        }
+        handle.uses().note(seed, || work.scope());
+        if matches!(work, Work::Single(command) if command.spec.has_keys()) {
+            local.replica.note_client_read();
+        }
+        if handle.known_long.contains(work) {
+            return Attempt::TooLong;
+        }
+        let metered = Metered::new(&self.view, BRIEF_BYTES, &|| false);
+        let reply = match without_waiting(|| evaluate(work, &metered, &local.directory, self.env, seed)) {
+            Ok(reply) => reply,
+            Err(miss) => return Attempt::Miss(miss),
+        };
+        if metered.is_long() {
+            handle.known_long.insert(work);
+        }
+        self.bytes += metered.bytes.get();
+        match reply {
+            _ if metered.is_stopped.get() => Attempt::TooLong,
+            Ok(Some(reply)) => Attempt::Done(reply, self.view.applied().index, metered.bytes.get() >= LARGE_BYTES),
+            Ok(None) | Err(_) => Attempt::Pass,
+        }
     }
 }
 
 /// Whether the state that `directory` belongs to has all the slots that the request needs, and no prepared transaction on its keys.
 #[inline(always)]
-fn holds(handle: &ShardHandle, directory: &Directory, request: &Request, held: Option<SlotRange>) -> bool {
-    let slots = handle.slots_if_holding(held);
+fn holds(
+    handle: &ShardHandle,
+    directory: &Directory,
+    work: &Work,
+    freshness: Freshness,
+    held: Option<SlotRange>,
+    slots: SlotRange,
+) -> bool {
     if held.is_none() && handle.inherits() {
         return false;
     }
     if handle.layout == Layout::Colocated {
         let is_here = |command| slots == SlotRange::ALL || is_confined(command, slots);
-        let is_free = |command| request.freshness == Freshness::Any || !directory.prepared().blocks(command);
-        return request.work.commands().iter().all(|command| is_here(command) && is_free(command));
+        let is_free = |command| freshness == Freshness::Any || !directory.prepared().blocks(command);
+        return work.commands().iter().all(|command| is_here(command) && is_free(command));
     }
     let Some(held) = held else { return true };
-    match request.work.scope() {
+    match work.scope() {
         Scope::Slot(slot) => held.contains(slot),
         Scope::Slots(slots) => held == slots,
         // Its sender does not know that the shard was split.
@@ -195,10 +281,10 @@ fn holds(handle: &ShardHandle, directory: &Directory, request: &Request, held: O
 }
 
 #[inline(always)]
-fn env(handle: &ShardHandle, request: &Request, held: Option<SlotRange>, wall: WallMs, stamp_ms: u64) -> Env {
-    let env = handle.env_at(request.db, request.resp, held, handle.time.read_ms(wall, stamp_ms), stamp_ms);
+fn env(handle: &ShardHandle, terms: ReadTerms, held: Option<SlotRange>, wall: WallMs, stamp_ms: u64) -> Env {
+    let env = handle.env_at(terms.db, terms.resp, held, handle.time.read_ms(wall, stamp_ms), stamp_ms);
     // An expiry that the log does not prove may be undone by a replica with a slower clock. Only these levels may go back in time.
-    let may_go_back = matches!(request.freshness, Freshness::Any | Freshness::Age(_));
+    let may_go_back = matches!(terms.freshness, Freshness::Any | Freshness::Age(_));
     Env { proven_ms: if may_go_back { env.now_ms } else { env.proven_ms }, ..env }
 }
 
@@ -212,7 +298,7 @@ fn evaluate(
 ) -> Result<Option<Reply>, EngineError> {
     match work {
         Work::Single(command) | Work::Blocking { command, .. } | Work::Everywhere { command, .. } => {
-            state::evaluate_read(command, view, directory, env, &mut Rng::new(directory.seed_for(command, seed)))
+            state::evaluate_read(command, view, directory, env, &mut directory.rng_for(command, seed))
         }
         work => read_keyspace(view, work),
     }
@@ -258,10 +344,11 @@ impl SnapshotRead {
         if handle.layout.is_redis() {
             directory.load(&snapshot)?;
         }
-        if handle.is_quarantined() || !holds(handle, &directory, request, directory.held()) {
+        let env = env(handle, ReadTerms::of(request), directory.held(), wall, snapshot.applied().stamp_ms);
+        let has_data = holds(handle, &directory, &request.work, request.freshness, directory.held(), env.slots);
+        if handle.is_quarantined() || !has_data {
             return Ok(None);
         }
-        let env = env(handle, request, directory.held(), wall, snapshot.applied().stamp_ms);
         // A snapshot cannot log an expiry, so it is read at the time that it proves.
         let env = Env { now_ms: env.proven_ms, ..env };
         let (namespace, index) = (handle.namespace, handle.reply_index(request.freshness, snapshot.applied().index));
@@ -300,88 +387,5 @@ impl SnapshotRead {
 impl fmt::Debug for SnapshotRead {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("SnapshotRead").field("index", &self.index).field("work", &self.work).finish_non_exhaustive()
-    }
-}
-
-/// A view that counts the bytes read, and fails the read when a piece is used up and `should_continue` refuses another.
-struct Metered<'a, V> {
-    view: &'a V,
-    piece_bytes: usize,
-    should_continue: &'a dyn Fn() -> bool,
-    /// Read in the current piece.
-    bytes: Cell<usize>,
-    /// Read in the pieces before.
-    earlier_bytes: Cell<usize>,
-    is_stopped: Cell<bool>,
-}
-
-impl<'a, V: View> Metered<'a, V> {
-    fn new(view: &'a V, piece_bytes: usize, should_continue: &'a dyn Fn() -> bool) -> Metered<'a, V> {
-        Metered {
-            view,
-            piece_bytes,
-            should_continue,
-            bytes: Cell::new(0),
-            earlier_bytes: Cell::new(0),
-            is_stopped: Cell::new(false),
-        }
-    }
-
-    /// Asked before a record is used, so that one large value at the end of a read does not stop it.
-    fn may_read(&self) -> bool {
-        if self.bytes.get() >= self.piece_bytes && !self.is_stopped.get() {
-            self.earlier_bytes.set(self.earlier_bytes.get() + self.bytes.replace(0));
-            self.is_stopped.set(!(self.should_continue)());
-        }
-        !self.is_stopped.get()
-    }
-
-    fn is_long(&self) -> bool {
-        self.earlier_bytes.get() + self.bytes.get() >= BRIEF_BYTES
-    }
-
-    fn count(&self, bytes: usize) {
-        self.bytes.set(self.bytes.get() + RECORD_BYTES + bytes);
-    }
-
-    fn show(&self, key: &[u8], value: &Bytes, visit: Visit<'_>) -> ControlFlow<()> {
-        if !self.may_read() {
-            return ControlFlow::Break(());
-        }
-        self.count(key.len() + value.len());
-        visit(key, value)
-    }
-
-    fn outcome(&self) -> Result<(), EngineError> {
-        if self.is_stopped.get() { Err(EngineError::Io("the read was stopped".to_owned())) } else { Ok(()) }
-    }
-}
-
-impl<V: View> View for Metered<'_, V> {
-    fn charge(&self, bytes: usize) -> Result<(), EngineError> {
-        self.count(bytes);
-        self.may_read();
-        self.outcome()
-    }
-
-    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
-        if !self.may_read() {
-            self.outcome()?;
-        }
-        let value = self.view.get(key);
-        if let Ok(found) = &value {
-            self.count(found.as_ref().map_or(0, Bytes::len));
-        }
-        value
-    }
-
-    fn scan(&self, start: &[u8], end: &[u8], visit: Visit<'_>) -> Result<(), EngineError> {
-        self.view.scan(start, end, &mut |key, value| self.show(key, value, visit))?;
-        self.outcome()
-    }
-
-    fn scan_reverse(&self, start: &[u8], end: &[u8], visit: Visit<'_>) -> Result<(), EngineError> {
-        self.view.scan_reverse(start, end, &mut |key, value| self.show(key, value, visit))?;
-        self.outcome()
     }
 }

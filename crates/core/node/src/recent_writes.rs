@@ -7,7 +7,7 @@ use state::records::{Kind, slot_of_record};
 use std::sync::OnceLock;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
-use storage::{Batch, Op};
+use storage::OpRef;
 
 /// Slots share so many counters: 16 KiB for each replica of a grown namespace.
 const BUCKETS: usize = 2_048;
@@ -27,14 +27,14 @@ pub struct RecentWrites {
 }
 
 impl RecentWrites {
-    /// Notes the batches of the entries after `from`, up to `to`.
-    pub(crate) fn note(&self, batches: &[Batch], from: u64, to: u64) {
+    /// Notes the changes of the entries after `from`, up to `to`.
+    pub(crate) fn note(&self, changes: &[OpRef<'_>], from: u64, to: u64) {
         let by_slot = self.by_slot.get_or_init(|| (0..BUCKETS).map(|_| AtomicU64::new(0)).collect());
         if self.noted.load(Relaxed) != from {
             self.floor.fetch_max(from, Relaxed);
         }
-        for op in batches.iter().flat_map(|batch| &batch.ops) {
-            match reach_of(op) {
+        for change in changes {
+            match reach_of(*change) {
                 Reach::Nothing => {}
                 Reach::Slot(slot) => _ = by_slot[usize::from(slot.0) % BUCKETS].fetch_max(to, Relaxed),
                 Reach::Shard => _ = self.floor.fetch_max(to, Relaxed),
@@ -60,10 +60,10 @@ enum Reach {
     Shard,
 }
 
-fn reach_of(op: &Op) -> Reach {
-    let (first, last) = match op {
-        Op::Put(key, _) | Op::Delete(key) => (key, key),
-        Op::DeleteRange(start, end) => (start, end),
+fn reach_of(change: OpRef<'_>) -> Reach {
+    let (first, last) = match change {
+        OpRef::Put(key, _) | OpRef::Delete(key) => (key, key),
+        OpRef::DeleteRange(start, end) => (start, end),
     };
     // The kind, the keyspace and the slot.
     let is_one_slot = || first.get(..7) == last.get(..7);
@@ -82,6 +82,7 @@ mod tests {
     use bytes::Bytes;
     use command::slot_of;
     use state::records::{Name, count_key, directory_key, sub_prefix, sub_range};
+    use storage::Op;
 
     fn put(key: &[u8]) -> Op {
         Op::Put(Bytes::copy_from_slice(key), Bytes::new())
@@ -103,7 +104,7 @@ mod tests {
             (put(&count_key(0, Some(a.0))), [true, true]),
         ] {
             let writes = RecentWrites::default();
-            writes.note(&[Batch { ops: vec![op.clone()] }], 4, 5);
+            writes.note(&[(&op).into()], 4, 5);
             writes.note(&[], 5, 6);
             assert_eq!([a, b].map(|slot| writes.is_unchanged(slot, 4, 6)), unchanged, "{op:?}");
             assert!(writes.is_unchanged(a, 5, 6));

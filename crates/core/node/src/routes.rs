@@ -15,7 +15,7 @@ use std::sync::atomic::{
     Ordering::{Acquire, Release},
 };
 use std::time::Duration;
-use stdx::{Mono, NodeId, ShardId};
+use stdx::{Mono, NodeId, ShardId, ShardMap};
 
 /// The shard of every key, as one immutable value.
 #[derive(Debug)]
@@ -23,7 +23,7 @@ pub struct RouteTable {
     /// The map it was made from.
     pub map: Arc<ClusterMap>,
     /// All shards, including forming ones.
-    pub shards: BTreeMap<ShardId, Arc<ShardHandle>>,
+    pub shards: ShardMap<Arc<ShardHandle>>,
 
     /// The serving shards of each namespace, in slot order.
     by_namespace: BTreeMap<NamespaceId, Vec<(SlotRange, Arc<ShardHandle>)>>,
@@ -44,7 +44,8 @@ impl RouteTable {
 
     /// Builds the table, and updates each handle from `map`. Every shard of `map` must have its handle in `shards`.
     #[must_use]
-    pub fn new(map: Arc<ClusterMap>, shards: BTreeMap<ShardId, Arc<ShardHandle>>) -> RouteTable {
+    pub fn new(map: Arc<ClusterMap>, shards: impl Into<ShardMap<Arc<ShardHandle>>>) -> RouteTable {
+        let shards = shards.into();
         let mut by_namespace: BTreeMap<NamespaceId, Vec<_>> = BTreeMap::new();
         let mut taking = Vec::new();
         let (mut children, mut absorbed) = (BTreeMap::new(), BTreeMap::new());
@@ -108,10 +109,17 @@ impl RouteTable {
     /// forth.
     #[must_use]
     pub fn holder(&self, namespace: NamespaceId, slot: Slot) -> Option<&Arc<ShardHandle>> {
+        self.new_holder(namespace, slot).or_else(|| self.shard(namespace, slot))
+    }
+
+    /// The shard that takes a slot over, once its local replica holds it.
+    #[inline]
+    #[must_use]
+    pub fn new_holder(&self, namespace: NamespaceId, slot: Slot) -> Option<&Arc<ShardHandle>> {
         let holds = |shard: &&Arc<ShardHandle>| {
             shard.namespace == namespace && shard.held().is_some_and(|held| held.contains(slot))
         };
-        self.taking.iter().find(holds).or_else(|| self.shard(namespace, slot))
+        self.taking.iter().find(holds)
     }
 
     /// Shards that serve a namespace, in slot order.

@@ -11,7 +11,8 @@ use command::{Command, KeyPosition, SlotRange, Trait};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU32, AtomicU64, Ordering};
-use storage::{Batch, EngineError, Op, View};
+use stdx::Rng;
+use storage::{EngineError, Op, OpRef, View};
 
 /// Databases that every co-located namespace has, as Redis does by default. Earlier releases know no others.
 pub const DATABASES: u16 = 16;
@@ -133,36 +134,39 @@ impl Directory {
         })
     }
 
-    /// Updates the mapping from a batch that is being applied.
-    pub fn observe(&self, batch: &Batch) {
-        for op in &batch.ops {
-            if let Op::Delete(key) = op {
-                self.prepared.observe(key, None);
-            }
-            let Op::Put(key, value) = op else { continue };
-            if key.first() >= Some(&(Kind::Meta as u8)) {
-                continue;
-            }
-            self.prepared.observe(key, Some(value));
-            if key[..] == conversion::BY_SLOT_KEY {
-                self.counts_by_slot.store(true, Ordering::Release);
-            }
-            if let Some((db, keyspace)) = decode(key, value)
-                && let Some(cell) = self.keyspaces.get(usize::from(db))
-            {
-                cell.store(keyspace, Ordering::Release);
-                self.databases.fetch_max(db + 1, Ordering::Release);
-            }
-            if let Some(progress) = Progress::after(key, value) {
-                self.sealed_by.store(progress.sealed_by.unwrap_or(0), Ordering::Release);
-            }
-            if let Some(held) = split::held_after(key, value) {
-                self.held.store(pack(Some(held)), Ordering::Release);
+    /// Updates the mapping from changes that are being applied.
+    pub fn observe<'a>(&self, changes: impl IntoIterator<Item = OpRef<'a>>) {
+        let is_of_shard = |key: &[u8]| key.first() < Some(&(Kind::Meta as u8));
+        for change in changes {
+            match change {
+                OpRef::Put(key, value) if is_of_shard(key) => self.observe_put(key, &value.share()),
+                OpRef::Delete(key) if is_of_shard(key) => self.prepared.observe(key, None),
+                _ => {}
             }
         }
     }
 
+    fn observe_put(&self, key: &[u8], value: &Bytes) {
+        self.prepared.observe(key, Some(value));
+        if key == conversion::BY_SLOT_KEY {
+            self.counts_by_slot.store(true, Ordering::Release);
+        }
+        if let Some((db, keyspace)) = decode(key, value)
+            && let Some(cell) = self.keyspaces.get(usize::from(db))
+        {
+            cell.store(keyspace, Ordering::Release);
+            self.databases.fetch_max(db + 1, Ordering::Release);
+        }
+        if let Some(progress) = Progress::after(key, value) {
+            self.sealed_by.store(progress.sealed_by.unwrap_or(0), Ordering::Release);
+        }
+        if let Some(held) = split::held_after(key, value) {
+            self.held.store(pack(Some(held)), Ordering::Release);
+        }
+    }
+
     /// The slots that the shard owns; `None` if it was never split, so that the cluster map applies.
+    #[inline]
     #[must_use]
     pub fn held(&self) -> Option<SlotRange> {
         let held = self.held.load(Ordering::Acquire);
@@ -196,13 +200,14 @@ impl Directory {
         self.accesses.note(self.keyspace(db), key.hash, now_ms);
     }
 
-    /// The seed of a read. Each read with a random reply gets its own, even if a whole pipeline shares `seed`.
+    /// The generator of a read. Each read with a random reply gets its own, even if a whole pipeline shares `seed`.
+    #[inline]
     #[must_use]
-    pub fn seed_for(&self, read: &Command, seed: u64) -> u64 {
+    pub fn rng_for(&self, read: &Command, seed: u64) -> Rng {
         if read.spec.has(Trait::RandomReply) {
-            seed ^ self.draws.fetch_add(1, Ordering::Relaxed).reverse_bits()
+            Rng::new(seed ^ self.draws.fetch_add(1, Ordering::Relaxed).reverse_bits())
         } else {
-            seed
+            Rng::new(0)
         }
     }
 

@@ -108,6 +108,11 @@ impl ProposalBuilder {
         self.draft.size()
     }
 
+    /// A hint that about so many further changes follow.
+    pub fn expect_changes(&mut self, count: usize) {
+        self.draft.reserve(count);
+    }
+
     /// Also records the changed keys, for client-side caching.
     #[must_use]
     pub fn noting_changes(mut self) -> ProposalBuilder {

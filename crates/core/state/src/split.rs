@@ -24,7 +24,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::ControlFlow;
 use stdx::ShardId;
 use stdx::codec::{DecodeError, Put, Reader};
-use storage::{Batch, EngineError, Op, View};
+use storage::{Batch, EngineError, Op, OpRef, View};
 
 // The second byte of a split record's key. Persisted: never reuse one.
 const HELD: u8 = 0x01;
@@ -180,19 +180,20 @@ impl Copying {
     }
 
     /// Queues the relevant changes of applied batches. The caller must pass every batch, in order.
-    pub fn note(&mut self, batches: &[Batch]) {
-        for op in batches.iter().flat_map(|batch| &batch.ops) {
-            let is_relevant = match op {
-                Op::Put(key, _) | Op::Delete(key) => {
+    pub fn note<'a>(&mut self, changes: impl IntoIterator<Item = OpRef<'a>>) {
+        for change in changes {
+            let is_relevant = match change {
+                OpRef::Put(key, _) | OpRef::Delete(key) => {
                     self.has_remapped |= key.first() == Some(&(Kind::Directory as u8));
-                    self.next.as_ref().is_none_or(|next| key < next) && goes_with(key, self.slots)
+                    self.next.as_ref().is_none_or(|next| key < &next[..]) && goes_with(key, self.slots)
                 }
                 // The copy holds a subset of this shard's records, so any range delete is safe to replay.
-                Op::DeleteRange(..) => true,
+                OpRef::DeleteRange(..) => true,
             };
             if is_relevant {
-                self.changed_bytes += size(op);
-                self.changes.push_back(op.clone());
+                let op = change.to_op();
+                self.changed_bytes += size(&op);
+                self.changes.push_back(op);
             }
         }
     }

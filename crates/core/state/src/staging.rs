@@ -78,6 +78,10 @@ impl Draft {
         self.size
     }
 
+    pub(crate) fn reserve(&mut self, changes: usize) {
+        self.batch.ops.reserve(changes);
+    }
+
     fn push(&mut self, op: Op) {
         self.size += cost(&op);
         self.batch.ops.push(op);

@@ -22,9 +22,9 @@ pub struct Batch {
 }
 
 // Tags are persisted: never reuse one.
-const PUT: u8 = 1;
-const DELETE: u8 = 2;
-const DELETE_RANGE: u8 = 3;
+pub(crate) const PUT: u8 = 1;
+pub(crate) const DELETE: u8 = 2;
+pub(crate) const DELETE_RANGE: u8 = 3;
 
 impl Batch {
     /// Appends the encoding: a count, then per change a tag and length-prefixed keys and values.

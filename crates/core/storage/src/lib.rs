@@ -16,6 +16,7 @@ mod engine;
 pub mod log;
 mod lookups;
 mod memdisk;
+mod op_ref;
 mod replica;
 pub mod source;
 mod view;
@@ -30,6 +31,7 @@ pub use engine::{
 };
 pub use lookups::Lookups;
 pub use memdisk::{DiskStats, MemDisk, MemFile, SECTOR_BYTES};
+pub use op_ref::{OpRef, SharedSlice};
 pub use replica::{
     Applied, CacheShare, Checksum, Chunk, Finding, FlushReport, GarbageReport, Install, MemoryUse, PREFETCH_KEYS,
     PREFETCH_KEYS_MIN, ReadGuard, Replica, ReplicaSnapshot, SpanChecksum, Store, StoreOptions,

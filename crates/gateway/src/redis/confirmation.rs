@@ -67,6 +67,7 @@ impl Confirmation {
 }
 
 /// Whether any replica can evaluate the command.
+#[inline]
 pub(super) fn is_local_read(command: &Command) -> bool {
     let spec = command.spec;
     spec.is_readonly() && spec.has_keys() && spec.group != Group::Scripting && !command.may_wait()

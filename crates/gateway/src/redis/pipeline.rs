@@ -99,6 +99,8 @@ pub struct Pipeline<M> {
     paths: SmallVec<[InFlight; 2]>,
     /// Shards were split or merged since the oldest request in flight was sent.
     shards_changed: bool,
+    /// One of `paths` may lead to a local replica that was chosen for a weak read, and not as the leader.
+    has_replica_path: bool,
     reads: usize,
     /// Bytes of replies that wait for earlier ones.
     ready_bytes: usize,
@@ -124,6 +126,7 @@ impl<M> Default for Pipeline<M> {
             entries: VecDeque::new(),
             paths: SmallVec::new(),
             shards_changed: false,
+            has_replica_path: false,
             reads: 0,
             ready_bytes: 0,
             blocked: None,
@@ -183,6 +186,12 @@ impl<M> Pipeline<M> {
         }
         let led_here = |shard: &ShardId| table.shards.get(shard).is_some_and(|handle| handle.leader() == Some(node));
         self.paths.iter().any(|w| matches!(w.path, RequestPath::Local(_)) != led_here(&w.shard))
+    }
+
+    /// Whether a path can be stale although no leader and no route table has changed since its request was registered.
+    #[must_use]
+    pub fn may_have_replica_path(&self) -> bool {
+        self.has_replica_path
     }
 
     /// Reads whose reply has not been emitted. Each reply may be large, so the caller limits their number.
@@ -336,7 +345,7 @@ impl<M> Pipeline<M> {
             connection.in_flight.confirmation.sent();
         } else {
             connection.in_flight.sent(request.shard);
-            self.sent(request.shard, path);
+            self.sent(request.shard, path, request.is_replica_read());
         }
         let ticket = connection.reads.position.ticket(request.shard, request.freshness);
         let may_span_shards = connection.who.namespace.may_span_shards(request, table);
@@ -344,12 +353,15 @@ impl<M> Pipeline<M> {
         SentRequest { ticket, is_read: request.work.is_read(), at_replica, may_span_shards }
     }
 
-    fn sent(&mut self, shard: ShardId, path: RequestPath) {
-        self.shards_changed &= !self.paths.is_empty();
-        match self.paths.iter_mut().find(|w| w.shard == shard) {
-            Some(in_flight) => in_flight.count += 1,
-            None => self.paths.push(InFlight { shard, path, count: 1 }),
+    fn sent(&mut self, shard: ShardId, path: RequestPath, is_replica_read: bool) {
+        if let Some(in_flight) = self.paths.iter_mut().find(|w| w.shard == shard) {
+            return in_flight.count += 1;
         }
+        if self.paths.is_empty() {
+            (self.shards_changed, self.has_replica_path) = (false, false);
+        }
+        self.has_replica_path |= is_replica_read;
+        self.paths.push(InFlight { shard, path, count: 1 });
     }
 
     #[inline(always)]

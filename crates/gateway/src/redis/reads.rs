@@ -45,9 +45,9 @@ impl Reads {
     }
 
     /// Records a reply at `index`.
-    #[inline]
+    #[inline(always)]
     pub fn observe(&mut self, ticket: Ticket, index: u64, is_read: bool) -> Result<(), Reply> {
-        self.position.observe(ticket, index).map_err(|future: FutureToken| error(format!("BADTOKEN {future}")))?;
+        self.position.observe(ticket, index).map_err(bad_token)?;
         if is_read {
             self.last = Some(ticket.served(index));
         }
@@ -130,6 +130,11 @@ impl Reads {
         *(if is_once { &mut self.next } else { &mut self.of_connection }) = Some(level);
         Ok(())
     }
+}
+
+#[cold]
+fn bad_token(future: FutureToken) -> Reply {
+    error(format!("BADTOKEN {future}"))
 }
 
 /// A site's leader is only linearizable within the site.

@@ -86,7 +86,7 @@ impl Router<'_> {
     fn route_by_slot<'a>(&self, command: &Command, cx: Context<'a>) -> Result<Routed<'a>, Reply> {
         // Without keys the reply does not depend on data, so any shard will do.
         let slot = command.first_slot().unwrap_or(Slot(0));
-        if command.keys().skip(1).any(|key| slot_of(key) != slot) {
+        if !command.spec.has_one_key && command.keys().skip(1).any(|key| slot_of(key) != slot) {
             return Err(cross_slot());
         }
         let shard = self.holder(slot, cx).ok_or_else(not_served)?;
@@ -114,7 +114,7 @@ impl Router<'_> {
     /// nothing.
     fn holder<'a>(&self, slot: Slot, cx: Context<'a>) -> Option<&'a Arc<ShardHandle>> {
         let former = cx.table.shard(self.who.namespace.id, slot)?;
-        let holder = cx.table.holder(self.who.namespace.id, slot)?;
+        let Some(holder) = cx.table.new_holder(self.who.namespace.id, slot) else { return Some(former) };
         // During a merge, requests in flight to the new owner may be earlier ones for its own slots.
         let would_overtake = former.id != holder.id
             && self.in_flight.count(former.id) > 0

@@ -154,7 +154,10 @@ impl Queue {
     fn take(&mut self, out: &mut Vec<PeerMessage>) {
         let is_fragmenting = self.wire.as_ref().is_some_and(Wire::is_fragmenting);
         for (lane, share) in LANES.into_iter().filter(|(lane, _)| !is_fragmenting || *lane == Lane::Control) {
-            self.lanes[lane as usize].take(share, out);
+            let messages = &mut self.lanes[lane as usize];
+            if !messages.queue.is_empty() {
+                messages.take(share, out);
+            }
         }
         self.account();
     }
@@ -210,7 +213,7 @@ impl Outbox {
                 messages.push(message);
                 self.dropped.fetch_add(messages.merge_changes(self.limit), Relaxed);
             } else {
-                let limit = messages.limit_for(&message, self.limit);
+                let limit = messages.limit_for(&message, size(&message), self.limit);
                 messages.push(message);
                 self.dropped.fetch_add(messages.drop_oldest(limit), Relaxed);
             }
@@ -311,11 +314,17 @@ impl Outbox {
 
 impl Messages {
     fn push(&mut self, message: PeerMessage) {
-        let size = size(&message);
+        self.push_sized(size(&message), message);
+    }
+
+    #[inline]
+    fn push_sized(&mut self, size: usize, message: PeerMessage) {
         self.bytes += size;
         if size >= LARGE_BYTES && matches!(message, PeerMessage::ForwardReply { .. }) {
             // It may be late, but not early: the peer must learn of an earlier request's refusal before it sees this one's result.
             self.large_answers += 1;
+            self.queue.push_back(message);
+        } else if self.large_answers == 0 {
             self.queue.push_back(message);
         } else {
             self.queue.insert(self.queue.len() - self.large_answers, message);
@@ -324,6 +333,11 @@ impl Messages {
 
     /// Takes messages until their size reaches `share`. The last one may exceed it.
     fn take(&mut self, share: usize, out: &mut Vec<PeerMessage>) {
+        if self.bytes <= share {
+            out.extend(self.queue.drain(..));
+            (self.bytes, self.large_answers) = (0, 0);
+            return;
+        }
         let mut bytes = 0;
         while bytes < share
             && let Some(message) = self.queue.pop_front()
@@ -338,11 +352,10 @@ impl Messages {
 
     /// The lane's limit with `message` in it. One log entry or reply that exceeds `limit` by itself does not count, because it could
     /// never be sent otherwise.
-    fn limit_for(&mut self, message: &PeerMessage, limit: usize) -> usize {
+    fn limit_for(&mut self, message: &PeerMessage, size: usize, limit: usize) -> usize {
         if self.bytes < self.oversized {
             self.oversized = 0;
         }
-        let size = size(message);
         if self.oversized == 0 && size > limit && !matches!(message, PeerMessage::Forward { .. }) {
             self.oversized = size;
         }
@@ -392,7 +405,7 @@ impl Messages {
     /// queued, if necessary as a fault.
     fn push_request(&mut self, message: PeerMessage, limit: usize) -> Option<u64> {
         let size = size(&message);
-        let limit = self.limit_for(&message, limit);
+        let limit = self.limit_for(&message, size, limit);
         let is_essential = || matches!(&message, PeerMessage::Forward { request, .. } if request.is_essential());
         let fits = self.bytes + size <= limit || (size <= SMALL_ANSWER_BYTES && is_essential());
         match message {
@@ -406,7 +419,7 @@ impl Messages {
             PeerMessage::Clients(ClientMessage::Answer { id, .. }) if !fits && size > SMALL_ANSWER_BYTES => {
                 self.push(PeerMessage::Clients(ClientMessage::Answer { id, reply: Reply::Null }));
             }
-            message => self.push(message),
+            message => self.push_sized(size, message),
         }
         None
     }

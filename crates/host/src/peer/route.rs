@@ -15,6 +15,9 @@ use stdx::{NodeId, ShardId};
 const UNSUPPORTED: &str = "ERR the shard's leader runs an earlier release, which does not support this; nothing was \
                        written, retry when all nodes are upgraded";
 
+/// The space for a worker's tasks, once a batch has more than one.
+const TASKS_EXPECTED: usize = 16;
+
 /// Collects a batch of one peer's messages.
 pub struct Router {
     node: Arc<Node>,
@@ -186,7 +189,11 @@ impl Router {
             }
             Read::Miss(_) | Read::Pass => {
                 let to = self.node.forward_began(self.from, id, &request);
-                self.batch(request.shard).tasks.push(Task::new(request, now, to));
+                let tasks = &mut self.batch(request.shard).tasks;
+                if tasks.len() == 1 {
+                    tasks.reserve(TASKS_EXPECTED);
+                }
+                tasks.push(Task::new(request, now, to));
             }
         }
     }

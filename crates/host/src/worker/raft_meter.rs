@@ -6,7 +6,7 @@ use node::{ConsensusOutput, ConsensusSide, FollowerLag, StateEvent};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
-use stdx::{Mono, NodeId, ShardId};
+use stdx::{Mono, NodeId, ShardId, ShardMap};
 use storage::Disk;
 
 /// How often replication lag is measured.
@@ -18,7 +18,7 @@ const MARKS_MAX: usize = 128;
 #[derive(Debug, Default)]
 pub struct RaftMeter {
     worker: usize,
-    groups: BTreeMap<ShardId, Group>,
+    groups: ShardMap<Group>,
     /// For each follower that is behind, marks: the commit indexes that it lacks and when each was seen, oldest first.
     behind: BTreeMap<(ShardId, NodeId), Vec<(u64, Mono)>>,
     lag_due: Mono,
@@ -46,7 +46,7 @@ impl RaftMeter {
             let ConsensusOutput::State(event) = output else { continue };
             match event {
                 StateEvent::Proposed { shard, count, index, .. } if times_commits => {
-                    self.groups.entry(*shard).or_default().proposed.push_back((index + count - 1, now));
+                    self.groups.get_or_default(*shard).proposed.push_back((index + count - 1, now));
                 }
                 StateEvent::Committed(shard, entries) if times_commits => {
                     let Some((group, last)) = self.groups.get_mut(shard).zip(entries.last()) else { continue };
@@ -54,7 +54,7 @@ impl RaftMeter {
                     group.proposed.drain(..committed).for_each(|(_, at)| node.meters.commits.add(now.since(at)));
                 }
                 StateEvent::Role { shard, role, term, leader, .. } => {
-                    self.groups.entry(*shard).or_default().change_role(node, *role, *term, leader.is_some());
+                    self.groups.get_or_default(*shard).change_role(node, *role, *term, leader.is_some());
                 }
                 StateEvent::Released(shard) => drop(self.groups.remove(shard)),
                 _ => {}

@@ -109,7 +109,7 @@ pub struct Spec {
     /// The plain form of `keys`, which is exact unless the command has [`Flag::MovableKeys`].
     pub key_range: KeyRange,
     /// Whether its only key is the word `key_range.first`.
-    pub(crate) has_one_key: bool,
+    pub has_one_key: bool,
     /// Its chapter.
     pub group: Group,
     /// Its access categories.

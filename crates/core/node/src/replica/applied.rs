@@ -6,7 +6,7 @@
 
 use super::Step;
 use crate::shared::ShardHandle;
-use crate::worker::entry::{Payload, Stamp};
+use crate::worker::entry::{Header, Stamp};
 use bytes::Bytes;
 use command::SlotRange;
 use consensus::{Entry, EntryKind};
@@ -15,7 +15,7 @@ use std::collections::VecDeque;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use stdx::{NodeId, WallMs};
-use storage::{Applied, Batch, EngineError, Op, Replica, View};
+use storage::{Applied, EngineError, OpRef, Replica, View};
 
 pub struct AppliedState {
     pub node: NodeId,
@@ -39,10 +39,10 @@ pub struct AppliedState {
 
 /// Entries that were just applied.
 #[derive(Default)]
-pub(super) struct AppliedEntries {
-    pub batches: Vec<Batch>,
-    /// The index and term of each entry, and its payload without the batch.
-    pub entries: Vec<(u64, u64, Option<Payload>)>,
+pub(super) struct AppliedEntries<'e> {
+    pub changes: Vec<OpRef<'e>>,
+    /// The index, term and header of each entry.
+    pub entries: Vec<(u64, u64, Option<Header>)>,
 }
 
 impl AppliedState {
@@ -91,15 +91,12 @@ impl AppliedState {
     }
 
     /// Applies the entries that are not applied yet. After a miss nothing has changed.
-    ///
-    /// `own_batch` may return the batch of this node's proposal with a sequence, which then is not decoded from its entry.
-    pub(super) fn apply(
+    pub(super) fn apply<'e>(
         &mut self,
-        entries: &[Entry],
+        entries: &'e [Entry],
         may_wait: bool,
-        mut own_batch: impl FnMut(&Entry, u64) -> Option<Batch>,
-    ) -> Result<AppliedEntries, EngineError> {
-        let mut batches = Vec::with_capacity(entries.len());
+    ) -> Result<AppliedEntries<'e>, EngineError> {
+        let (mut changes, mut is_own) = (Vec::new(), true);
         let mut done = Vec::with_capacity(entries.len());
         let (mut applied, mut is_rewound) = (self.applied.clone(), false);
         // Drop the memberships that a snapshot has superseded with its own.
@@ -117,21 +114,20 @@ impl AppliedState {
                 "entries are applied one after another, none twice and none left out"
             );
             (applied.index, applied.term) = (entry.index, entry.term);
-            let mut payload = None;
+            let mut header = None;
             if entry.kind == EntryKind::Normal && !entry.data.is_empty() {
-                let known = |proposer, sequence| if proposer == self.node { own_batch(entry, sequence) } else { None };
-                let mut p = Payload::decode_unless_known(entry.data.clone(), known)
-                    .map_err(|e| self.diverged(format!("entry {}: {e}", entry.index)))?;
-                applied.stamp_ms = applied.stamp_ms.max(p.stamp.ms());
-                if let Stamp::Rewind(time) = p.stamp {
+                let decoded = Header::decode_with(&entry.data, &mut changes);
+                let Header { proposer, stamp, .. } =
+                    *header.insert(decoded.map_err(|e| self.diverged(format!("entry {}: {e}", entry.index)))?);
+                is_own &= proposer == self.node;
+                applied.stamp_ms = applied.stamp_ms.max(stamp.ms());
+                if let Stamp::Rewind(time) = stamp {
                     // Readers of the earlier state still go by its stamp.
                     self.handle.time.reset();
                     (applied.stamp_ms, is_rewound) = (time.0, true);
                 }
-                batches.push(std::mem::take(&mut p.batch));
-                payload = Some(p);
             }
-            done.push((entry.index, entry.term, payload));
+            done.push((entry.index, entry.term, header));
         }
         if done.is_empty() {
             return Ok(AppliedEntries::default());
@@ -141,34 +137,34 @@ impl AppliedState {
             applied.membership = encoded.clone();
         }
         if may_wait {
-            self.read_deleted_ranges(&batches)?;
+            self.read_deleted_ranges(&changes)?;
         }
         match &self.handle.local {
             Some(local) => {
                 let observe = || {
-                    batches.iter().for_each(|b| local.directory.observe(b));
+                    local.directory.observe(changes.iter().copied());
                     // A rewind changes which keys have expired, so it is left out and counts as a write to all slots.
                     if self.handle.has_transactions() && !is_rewound {
-                        local.writes.note(&batches, self.applied.index, applied.index);
+                        local.writes.note(&changes, self.applied.index, applied.index);
                     }
                 };
-                self.store.apply_with(&batches, applied.clone(), observe)?;
-                local.streams.note(&batches);
+                self.store.apply_with(&changes, applied.clone(), is_own, observe)?;
+                local.streams.note(changes.iter().copied());
             }
-            None => self.store.apply(&batches, applied.clone())?,
+            None => self.store.apply_with(&changes, applied.clone(), is_own, || {})?,
         }
         self.memberships.drain(..memberships);
         self.advance_to(applied);
-        Ok(AppliedEntries { batches, entries: done })
+        Ok(AppliedEntries { changes, entries: done })
     }
 
     /// Brings the keys of range deletions into memory, because applying reads them under the store's lock.
-    fn read_deleted_ranges(&self, batches: &[Batch]) -> Step {
-        batches.iter().flat_map(|batch| &batch.ops).try_for_each(|op| match op {
-            Op::DeleteRange(start, end) => {
+    fn read_deleted_ranges(&self, changes: &[OpRef<'_>]) -> Step {
+        changes.iter().try_for_each(|change| match change {
+            OpRef::DeleteRange(start, end) => {
                 self.store.long_read_view().scan(start, end, &mut |_, _| ControlFlow::Continue(()))
             }
-            Op::Put(..) | Op::Delete(_) => Ok(()),
+            OpRef::Put(..) | OpRef::Delete(_) => Ok(()),
         })
     }
 

@@ -50,22 +50,21 @@ impl<R: Clone> ReplicaMachine<R> {
     }
 
     fn apply(&mut self, entries: &[Entry], round: &mut Round<'_, R>) -> Step {
-        let own_batch = |entry: &Entry, sequence| self.role.pending_mut().take_batch(entry, sequence);
-        let AppliedEntries { batches, entries } = self.state.apply(entries, self.conditions.is_offloaded, own_batch)?;
+        let AppliedEntries { changes, entries } = self.state.apply(entries, self.conditions.is_offloaded)?;
         if entries.is_empty() {
             return Ok(());
         }
         let cx = &mut round.on(&self.state, &self.conditions);
         if let Some(leader) = self.role.leader_mut() {
-            leader.resharding.note(&batches);
+            leader.resharding.note(&changes);
         }
-        for (index, term, payload) in entries {
-            let payload = payload.as_ref();
-            let begins_term = self.role.leader_mut().is_some_and(|leader| leader.applied(term, payload, cx));
+        for (index, term, header) in entries {
+            let header = header.as_ref();
+            let begins_term = self.role.leader_mut().is_some_and(|leader| leader.applied(term, header, cx));
             let pending = self.role.pending_mut();
-            let notifications = pending.take_notifications(cx.state.node, index, term, payload);
+            let notifications = pending.take_notifications(cx.state.node, index, term, header);
             let changes = announce(notifications, begins_term, cx);
-            pending.applied(cx.state.node, index, term, payload, |task, outcome| cx.reply(task, outcome));
+            pending.applied(cx.state.node, index, term, header, |task, outcome| cx.reply(task, outcome));
             // After the replies: a client that writes a key that it caches gets the invalidation after its reply.
             cx.out.extend(changes.map(StateOutput::Changed));
         }

@@ -76,7 +76,7 @@ impl Bench {
             let StateOutput::Consensus(ConsensusInput::Propose { sequence, entries, .. }) = proposal else { continue };
             let index = self.state.applied.index + 1;
             let entry = Entry { term: TERM, index, kind: EntryKind::Normal, data: entries[0].clone() };
-            let (_, _, payload) = self.state.apply(&[entry], false, |_, _| None).unwrap().entries.remove(0);
+            let (_, _, payload) = self.state.apply(&[entry], false).unwrap().entries.remove(0);
             self.run(|proposer, cx| {
                 proposer.proposals.pending.placed(sequence, 1, TERM, index);
                 proposer.applied(sequence, cx);

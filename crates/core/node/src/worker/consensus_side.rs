@@ -39,7 +39,7 @@ use proposals::Proposals;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
-use stdx::{Mono, NodeId, Rng, ShardId};
+use stdx::{Mono, NodeId, Rng, ShardId, ShardMap};
 use storage::Disk;
 use storage::log::{LogReader, Record, WriteSet};
 
@@ -120,7 +120,7 @@ pub struct ConsensusSide<D: Disk> {
     log: LogReader<D>,
     /// The log size up to which a shard retains entries for followers that catch up after a snapshot; 0 while none does.
     log_bytes_catch_up: u64,
-    slots: BTreeMap<ShardId, Slot<D>>,
+    slots: ShardMap<Box<Slot<D>>>,
     touched: ShardSet,
     /// The buffer for the groups' output. It is empty between rounds.
     ready: Ready,
@@ -166,7 +166,7 @@ impl<D: Disk + Clone> ConsensusSide<D> {
             config,
             log,
             log_bytes_catch_up: 0,
-            slots: BTreeMap::new(),
+            slots: ShardMap::default(),
             touched: ShardSet::default(),
             ready: Ready::default(),
             in_flight: VecDeque::new(),
@@ -234,7 +234,7 @@ impl<D: Disk + Clone> ConsensusSide<D> {
             refused_epoch: 0,
             damage: None,
         };
-        self.slots.insert(shard, slot);
+        self.slots.insert(shard, Box::new(slot));
         self.touched.insert(shard);
         Ok(())
     }

@@ -12,7 +12,7 @@
 use bytes::Bytes;
 use stdx::codec::{DecodeError, Put, Reader};
 use stdx::{NodeId, WallMs};
-use storage::Batch;
+use storage::{Batch, OpRef};
 
 /// The version of an ordinary entry.
 const VERSION: u8 = 1;
@@ -70,31 +70,39 @@ impl Payload {
     /// # Errors
     /// On an unknown version or malformed bytes: the entry was written by a newer Polder or is damaged.
     pub fn decode(bytes: Bytes) -> Result<Payload, DecodeError> {
-        Payload::decode_unless_known(bytes, |_, _| None)
+        let Header { proposer, sequence, stamp } = Header::decode(&bytes)?;
+        let mut r = Reader::new(bytes.slice(HEADER_BYTES..));
+        let batch = Batch::decode(&mut r)?;
+        r.finish()?;
+        Ok(Payload { proposer, sequence, stamp, batch })
     }
+}
 
-    /// The same, but the batch is not decoded if `known` returns it, given the proposer and the sequence.
-    ///
-    /// # Errors
-    /// As `decode`.
-    pub fn decode_unless_known(
-        bytes: Bytes,
-        known: impl FnOnce(NodeId, u64) -> Option<Batch>,
-    ) -> Result<Payload, DecodeError> {
-        let mut r = Reader::new(bytes);
-        let stamp = match r.u8()? {
+/// The fields of a [`Payload`] before its batch.
+#[derive(Clone, Copy, Debug)]
+pub struct Header {
+    pub proposer: NodeId,
+    pub sequence: u64,
+    pub stamp: Stamp,
+}
+
+impl Header {
+    fn decode(payload: &[u8]) -> Result<Header, DecodeError> {
+        let stamp = match *payload.first().ok_or(DecodeError::Truncated)? {
             VERSION => Stamp::Advance,
             VERSION_REWIND => Stamp::Rewind,
             _ => return Err(DecodeError::Malformed("entry version")),
         };
-        let (proposer, sequence, stamp) = (NodeId(r.u64()?), r.u64()?, stamp(WallMs(r.u64()?)));
-        if let Some(batch) = known(proposer, sequence) {
-            debug_assert!(Batch::decode(&mut r).is_ok_and(|it| it == batch), "a leader applies what it has logged");
-            return Ok(Payload { proposer, sequence, stamp, batch });
-        }
-        let batch = Batch::decode(&mut r)?;
-        r.finish()?;
-        Ok(Payload { proposer, sequence, stamp, batch })
+        let numbers = payload[1..].as_chunks().0.first_chunk().ok_or(DecodeError::Truncated)?;
+        let [proposer, sequence, stamp_ms] = numbers.map(u64::from_le_bytes);
+        Ok(Header { proposer: NodeId(proposer), sequence, stamp: stamp(WallMs(stamp_ms)) })
+    }
+
+    /// Like [`Payload::decode`], but appends the batch to `changes`, which borrow from the payload.
+    pub fn decode_with<'a>(payload: &'a Bytes, changes: &mut Vec<OpRef<'a>>) -> Result<Header, DecodeError> {
+        let header = Header::decode(payload)?;
+        OpRef::decode_into(payload, HEADER_BYTES, changes)?;
+        Ok(header)
     }
 }
 

@@ -12,7 +12,7 @@ const OWN: NodeId = NodeId(1);
 const PEER: NodeId = NodeId(2);
 
 fn liveness(node: NodeId, peer: NodeId, handle: &Arc<ShardHandle>) -> Liveness {
-    let table = RouteTable::new(Arc::new(ClusterMap::default()), [(SHARD, handle.clone())].into());
+    let table = RouteTable::new(Arc::new(ClusterMap::default()), stdx::ShardMap::from_iter([(SHARD, handle.clone())]));
     let users = Arc::new(KnownUsers::new(Users::default()));
     let mut liveness = Liveness::new(Arc::new(Shared::new(node, table)), users, [peer], Duration::from_secs(1));
     liveness.link_up(peer);

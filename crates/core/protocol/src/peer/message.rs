@@ -117,10 +117,30 @@ pub fn decode(buffer: &mut BytesMut) -> Result<Option<PeerMessage>, FrameError> 
 #[inline]
 pub(super) fn decode_body(Frame { version, kind, body }: Frame) -> Result<PeerMessage, FrameError> {
     let mut r = Reader::new(body);
-    let message = take_body(kind, version, &mut r).map_err(|error| FrameError::Malformed { kind, error })?;
-    let Some(message) = message else { return Err(FrameError::UnexpectedKind(kind)) };
-    r.finish().map_err(|error| FrameError::Malformed { kind, error })?;
+    let malformed = |error| FrameError::Malformed { kind, error };
+    // The frequent kinds are decoded apart from the many others, whose function has a large stack frame.
+    let message = match kind {
+        tag::RAFT => raft(&mut r),
+        tag::FORWARD => forwarded(&mut r),
+        tag::FORWARD_REPLY => forwarded_reply(version, &mut r),
+        _ => take_body(kind, version, &mut r).transpose().ok_or(FrameError::UnexpectedKind(kind))?,
+    };
+    let message = message.map_err(malformed)?;
+    r.finish().map_err(malformed)?;
     Ok(message)
+}
+
+fn raft(r: &mut Reader) -> Result<PeerMessage, DecodeError> {
+    Ok(PeerMessage::Raft { shard: ShardId::read(r)?, message: Box::new(Message::read(r)?) })
+}
+
+#[inline(always)]
+fn forwarded_reply(version: u8, r: &mut Reader) -> Result<PeerMessage, DecodeError> {
+    let (id, mut outcome) = (u64::read(r)?, ForwardedReply::read(r)?);
+    if let (ForwardedReply::Done(_, index), WITH_INDEXES..) = (&mut outcome, version) {
+        *index = u64::read(r)?;
+    }
+    Ok(PeerMessage::ForwardReply { id, outcome })
 }
 
 pub(super) fn kind(message: &PeerMessage) -> u8 {
@@ -269,11 +289,11 @@ pub(super) fn put_body(message: &PeerMessage, version: u8, out: &mut Vec<u8>) {
     }
 }
 
-/// The message of a body; `None` for a kind that does not exist.
+/// The message of a body of a rarer kind; `None` for a kind that does not exist.
+#[inline(never)]
 fn take_body(kind: u8, version: u8, r: &mut Reader) -> Result<Option<PeerMessage>, DecodeError> {
     let has_health = version >= WITH_HEALTH;
     Ok(Some(match kind {
-        tag::RAFT => PeerMessage::Raft { shard: ShardId::read(r)?, message: Box::new(Message::read(r)?) },
         tag::LIVENESS => PeerMessage::Liveness {
             sent_at: u64::read(r)?,
             echo: u64::read(r)?,
@@ -299,14 +319,6 @@ fn take_body(kind: u8, version: u8, r: &mut Reader) -> Result<Option<PeerMessage
         tag::MAP_DELTA => PeerMessage::MapDelta { json: Bytes::read(r)? },
         tag::USERS_WANTED => PeerMessage::UsersWanted,
         tag::USERS => PeerMessage::Users { encoded: Bytes::read(r)? },
-        tag::FORWARD => forwarded(r)?,
-        tag::FORWARD_REPLY => {
-            let (id, mut outcome) = (u64::read(r)?, ForwardedReply::read(r)?);
-            if let (ForwardedReply::Done(_, index), WITH_INDEXES..) = (&mut outcome, version) {
-                *index = u64::read(r)?;
-            }
-            PeerMessage::ForwardReply { id, outcome }
-        }
         tag::SESSION_CLOSED => PeerMessage::SessionClosed { session: SessionId::read(r)? },
         tag::SNAPSHOT_OFFER => {
             let (shard, id, stamp_ms) = Wire::read(r)?;
@@ -384,12 +396,13 @@ fn take_health(r: &mut Reader) -> Result<Option<Arc<HealthSample>>, DecodeError>
 }
 
 /// A forwarded request, or `UnknownRequest` if only a later version can decode it. The checksum is valid, so that is not damage.
+#[inline(never)]
 fn forwarded(r: &mut Reader) -> Result<PeerMessage, DecodeError> {
     let id = u64::read(r)?;
-    if let Ok(request) = Request::read(r)
+    if let Ok(request) = Request::read(r).map(Box::new)
         && r.remaining() == 0
     {
-        return Ok(PeerMessage::Forward { id, request: Box::new(request) });
+        return Ok(PeerMessage::Forward { id, request });
     }
     r.take(r.remaining())?;
     Ok(PeerMessage::UnknownRequest { id })

@@ -45,6 +45,7 @@ impl Wire for Request {
         self.forwarding.iter().for_each(|forwarding| forwarding.put(out));
     }
 
+    #[inline(always)]
     fn read(r: &mut Reader) -> Result<Request, DecodeError> {
         let (shard, session) = (ShardId::read(r)?, SessionId::read(r)?);
         let without_acl = if session.client == 0 { Principal::Node } else { Principal::Client };
@@ -77,6 +78,7 @@ impl Wire for Forwarding {
         self.finished_waits.put(out);
     }
 
+    #[inline(always)]
     fn read(r: &mut Reader) -> Result<Forwarding, DecodeError> {
         let incarnation = r.u64()?;
         let (sequence, epoch, acknowledged) = Wire::read(r)?;
@@ -170,6 +172,7 @@ impl Wire for Work {
         }
     }
 
+    #[inline(always)]
     fn read(r: &mut Reader) -> Result<Work, DecodeError> {
         Ok(match r.u8()? {
             SINGLE => Work::Single(Command::read(r)?),

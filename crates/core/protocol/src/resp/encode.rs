@@ -14,9 +14,16 @@ pub enum Version {
 }
 
 /// Appends `reply` to `out`. Types that RESP2 lacks become those by which Redis replaces them.
+#[inline]
 pub fn encode(reply: &Reply, version: Version, out: &mut Vec<u8>) {
     match reply {
         Reply::Simple(text) if text == "OK" => out.extend_from_slice(b"+OK\r\n"),
+        _ => encode_any(reply, version, out),
+    }
+}
+
+fn encode_any(reply: &Reply, version: Version, out: &mut Vec<u8>) {
+    match reply {
         Reply::Simple(text) => line(out, b'+', text.as_bytes()),
         Reply::Error(text) => line(out, b'-', text.as_bytes()),
         Reply::Integer(v) if *v >= 0 => header(out, b':', v.unsigned_abs()),

@@ -6,6 +6,7 @@ use crate::dispatch::{self, Row};
 use crate::proposal::{Evaluated, LeaderContext, ProposalBuilder};
 use crate::records::Name;
 use crate::reply::Outcome;
+use crate::staging::Staging;
 use command::{Command, Group, Slot, SlotRange, Trait, slot_of};
 use storage::EngineError;
 
@@ -49,9 +50,15 @@ pub(super) fn conflict() -> EngineError {
 }
 
 /// Ends a guarded evaluation at a key that it may not use.
-#[inline]
+#[inline(always)]
 pub(crate) fn check_key(ctx: &Ctx<'_>, name: &Name) -> Result<(), EngineError> {
-    let Access::Write(staging) = &ctx.access else { return Ok(()) };
+    match &ctx.access {
+        Access::Write(staging) if staging.overlay.locks.guard.is_some() => check_guarded_key(ctx, staging, name),
+        _ => Ok(()),
+    }
+}
+
+fn check_guarded_key(ctx: &Ctx<'_>, staging: &Staging<'_>, name: &Name) -> Result<(), EngineError> {
     let locks = &staging.overlay.locks;
     let is_barred = |writes| {
         !ctx.env.slots.contains(Slot(name.slot())) || locks.blocks(name, writes) || (writes && locks.has_reserved(name))

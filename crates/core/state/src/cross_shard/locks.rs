@@ -226,7 +226,7 @@ impl PreparedLocks {
 
     /// Follows a put or a delete that is being applied.
     #[inline]
-    pub(crate) fn observe(&self, key: &Bytes, value: Option<&Bytes>) {
+    pub(crate) fn observe(&self, key: &[u8], value: Option<&Bytes>) {
         if key.starts_with(&PREPARE_PREFIX) {
             // The leader quarantines its replica when it loads a record that does not decode.
             let decode = |value: &Bytes| PrepareRecord::decode(value.clone()).map_or(LockSet::whole(true), |r| r.locks);
@@ -253,17 +253,20 @@ impl PreparedLocks {
     }
 
     /// Whether the replica has no prepare record.
+    #[inline]
     #[must_use]
     pub fn is_empty(&self) -> bool {
         !self.has_any.load(Ordering::Acquire)
     }
 
     /// Whether a prepared transaction may have changed what a read-only command sees.
+    #[inline]
     #[must_use]
     pub fn blocks(&self, read: &Command) -> bool {
-        if self.is_empty() {
-            return false;
-        }
+        !self.is_empty() && self.conflicts_with(read)
+    }
+
+    fn conflicts_with(&self, read: &Command) -> bool {
         let wanted = if read.spec.has_keys() { LockSet::of_keys(read.keys(), false) } else { LockSet::whole(false) };
         let by_record = self.by_record.read().unwrap_or_else(PoisonError::into_inner);
         by_record.values().any(|held| held.conflicts_with(&wanted))

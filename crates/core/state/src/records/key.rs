@@ -50,11 +50,24 @@ impl Name {
     }
 
     /// The same for a key that is hashed already.
-    #[inline]
+    #[inline(always)]
     #[must_use]
     pub fn at(db: u16, keyspace: u32, user: &[u8], position: KeyPosition) -> Name {
-        let (slot, hash) = (position.slot.0.to_be_bytes(), position.hash.to_be_bytes());
-        Name { db, record: joined(&[&[Kind::Meta as u8], &keyspace.to_be_bytes(), &slot, &hash, user]) }
+        let mut bytes = [0; STACK_KEY_BYTES];
+        bytes[0] = Kind::Meta as u8;
+        bytes[1..5].copy_from_slice(&keyspace.to_be_bytes());
+        bytes[5..7].copy_from_slice(&position.slot.0.to_be_bytes());
+        bytes[7..META_HEADER].copy_from_slice(&position.hash.to_be_bytes());
+        let Some(rest) = bytes[META_HEADER..].get_mut(..user.len()) else {
+            return Name::long(db, &bytes[..META_HEADER], user);
+        };
+        rest.copy_from_slice(user);
+        Name { db, record: KeyBuf::from_buf_and_len(bytes, META_HEADER + user.len()) }
+    }
+
+    #[inline(never)]
+    fn long(db: u16, header: &[u8], user: &[u8]) -> Name {
+        Name { db, record: KeyBuf::from_vec([header, user].concat()) }
     }
 
     /// The database.

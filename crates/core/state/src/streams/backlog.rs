@@ -11,7 +11,7 @@ use crate::sweep::living;
 use bytes::Bytes;
 use std::ops::ControlFlow;
 use stdx::Rng;
-use storage::{EngineError, Op, View};
+use storage::{EngineError, OpRef, View};
 
 /// The backlog of one consumer group.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -28,11 +28,12 @@ pub struct Backlog {
     pub pending: u64,
 }
 
-/// The key that `op` writes, if it is a stream's META record. XADD and XTRIM write that record; reading does not.
+/// The key that a change writes, if it is a stream's META record. XADD and XTRIM write that record; reading does not.
+#[inline]
 #[must_use]
-pub fn stream_written(op: &Op) -> Option<&Bytes> {
-    match op {
-        Op::Put(key, value) if key.first() == Some(&(Kind::Meta as u8)) && is_stream(value) => Some(key),
+pub fn stream_written(change: OpRef<'_>) -> Option<&[u8]> {
+    match change {
+        OpRef::Put(key, value) if key.first() == Some(&(Kind::Meta as u8)) && is_stream(&value) => Some(key),
         _ => None,
     }
 }

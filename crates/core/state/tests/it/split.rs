@@ -69,7 +69,7 @@ fn copied(shard: &mut Shard, rng: &mut Rng) -> MapView {
         if is_last {
             shard.settle();
         }
-        copying.note(&shard.applied.replace(Vec::new()).unwrap());
+        copying.note(shard.applied.replace(Vec::new()).unwrap().iter().flatten());
         while is_last && copying.changed_bytes() > 0 {
             copy.apply(&copying.part(&shard.base, max_bytes).unwrap());
         }

@@ -4,6 +4,7 @@
 //! short one is copied beside its reference count, into one allocation: a reader that clones it misses the processor's
 //! cache once where `Bytes::from(Vec)` misses it twice and allocates the count at the first clone.
 
+use crate::SharedSlice;
 use bytes::Bytes;
 
 /// Values above this many bytes share the entry they arrived in: they are most of it anyway, and copying takes long.
@@ -33,7 +34,7 @@ fn in_place<const N: usize>(value: &[u8]) -> Bytes {
 
 /// A copy of `value` in an allocation of its own.
 pub(crate) fn copied(value: &[u8]) -> Bytes {
-    // With 17 bytes of header these are 8 below the size classes 32, 64, 96, ... 256. mimalloc may add 7 bytes to an aligned request.
+    // With their header, these fit the allocator's size classes 32, 64, 96, ... 256.
     match value.len() {
         0 => Bytes::new(),
         1..=7 => in_place::<7>(value),
@@ -49,8 +50,8 @@ pub(crate) fn copied(value: &[u8]) -> Bytes {
 }
 
 /// `value` in an allocation that holds little else.
-pub(crate) fn owned(value: &Bytes) -> Bytes {
-    if value.len() <= COPIED_BYTES { copied(value) } else { value.clone() }
+pub(crate) fn owned(value: SharedSlice<'_>) -> Bytes {
+    if value.len() <= COPIED_BYTES { copied(&value) } else { value.share() }
 }
 
 /// A result of [`owned`] that keeps nothing else in memory: for the cache, where it may outlive the rest of its log entry.
@@ -67,8 +68,8 @@ mod tests {
         let source = Bytes::from((0..COPIED_BYTES + 2).map(|n| n as u8).collect::<Vec<_>>());
         for len in (0..300).chain([COPIED_BYTES, COPIED_BYTES + 1]) {
             let value = source.slice(..len);
-            assert_eq!(owned(&value), value);
-            assert_eq!(owned(&value).clone().slice(len / 2..), value.slice(len / 2..));
+            assert_eq!(owned((&value).into()), value);
+            assert_eq!(owned((&value).into()).clone().slice(len / 2..), value.slice(len / 2..));
         }
     }
 }

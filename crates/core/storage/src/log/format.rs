@@ -8,7 +8,7 @@ use super::{HardState, Position};
 use encryption::KeyId;
 use stdx::ShardId;
 use stdx::codec::Put;
-use stdx::crc::{crc32c, crc32c_append};
+use stdx::crc::{crc32c, crc32c_append, crc32c_append_in_place};
 
 /// The version of a segment without encryption. The seeds of all segments use it.
 const FORMAT_VERSION: u32 = 1;
@@ -301,7 +301,8 @@ impl Encoder {
             }
             same
         });
-        let (digest, records) = (crc32c_append(self.seed, self.checksums.as_flattened()), self.checksums.len() as u32);
+        let digest = crc32c_append_in_place(self.seed, self.checksums.as_flattened_mut());
+        let records = self.checksums.len() as u32;
         let commit = Commit { round_start, synced, epoch, base, digest, records, shards };
         let mut payload = std::mem::take(&mut self.commit_payload);
         payload.clear();
@@ -330,7 +331,7 @@ impl Encoder {
             None => self.buffer.extend_from_slice(payload),
         }
         let (h, payload) = self.buffer[at..].split_at_mut(RECORD_HEADER_BYTES);
-        h[4..8].copy_from_slice(&crc32c_append(self.seed, payload).to_le_bytes());
+        h[4..8].copy_from_slice(&crc32c_append_in_place(self.seed, payload).to_le_bytes());
         h[8..12].copy_from_slice(&(payload.len() as u32).to_le_bytes());
         h[12..16].copy_from_slice(&shard.0.to_le_bytes());
         h[16..24].copy_from_slice(&term.to_le_bytes());
@@ -338,7 +339,7 @@ impl Encoder {
         h[32] = tag as u8;
         h[33] = kind;
         h[34] = u8::from(sealed);
-        let checksum = crc32c_append(self.seed, &h[4..]);
+        let checksum = crc32c_append_in_place(self.seed, &mut h[4..]);
         h[..4].copy_from_slice(&checksum.to_le_bytes());
         self.buffer.resize(self.buffer.len().next_multiple_of(RECORD_ALIGN as usize), 0);
         (at as u32, checksum)

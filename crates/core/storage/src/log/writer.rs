@@ -12,7 +12,7 @@ use crate::disk::{Disk, DiskFile};
 use encryption::{KeyId, Keys};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use stdx::ShardId;
+use stdx::{ShardId, ShardMap};
 
 /// The part (1/n) of a segment that is reserved for hard states, starts and reclaiming when no further segment can be created.
 const CONTROL_SHARE: u32 = 8;
@@ -72,7 +72,7 @@ pub struct LogWriter<D: Disk> {
     head: Head,
     pub(crate) epoch: u32,
     pub(crate) base: u32,
-    pub(crate) tails: BTreeMap<ShardId, Tail>,
+    pub(crate) tails: ShardMap<Tail>,
     pub(crate) pending: Vec<Change>,
     pub(crate) locations: Vec<Location>,
     pub(crate) encoder: Encoder,

@@ -6,7 +6,7 @@ use super::prefetch::{PREFETCH_KEYS, PREFETCH_KEYS_MIN};
 use super::scan::scan_merged;
 use super::table::{Incoming, Probe, Table};
 use super::{Replica, State};
-use crate::{Batch, EngineError, Op};
+use crate::{Batch, EngineError, OpRef};
 use bytes::Bytes;
 use parking_lot::RwLockUpgradableReadGuard;
 use std::ops::ControlFlow;
@@ -36,22 +36,22 @@ impl Replica {
     /// Any error of the engine when a range must be resolved against it.
     /// Nothing has changed then.
     pub fn apply(&self, batches: &[Batch], applied: Applied) -> Result<(), EngineError> {
-        self.apply_with(batches, applied, || {})
+        self.apply_with(&Vec::from_iter(batches.iter().flatten()), applied, false, || {})
     }
 
     /// As `apply`; `under_lock` runs under the write lock, so that readers see the caller's own state change atomically with the
-    /// replica. It must be short.
+    /// replica. It must be short. Keys that `were_looked_up` a moment ago, as by a leader, are not prefetched.
     ///
     /// # Errors
     /// As `apply`; then `under_lock` did not run.
     pub fn apply_with(
         &self,
-        batches: &[Batch],
+        changes: &[OpRef<'_>],
         applied: Applied,
+        were_looked_up: bool,
         under_lock: impl FnOnce(),
     ) -> Result<(), EngineError> {
-        let ready = self.prepare(batches);
-        let ranges = ready.iter().any(|change| matches!(change, Ready::RemoveRange(..)));
+        let (ready, ranges) = self.prepare(changes);
         let (mut state, resolved) = if ranges {
             // An upgradable lock: readers continue while the engine is scanned, and writers are excluded.
             let state = self.state.upgradable_read();
@@ -63,7 +63,7 @@ impl Replica {
         };
         state.check()?;
         let before = state.active.memory();
-        self.insert_all(&mut state.active, ready, resolved);
+        self.insert_all(&mut state.active, ready, resolved, !were_looked_up);
         state.applied = applied;
         under_lock();
         self.shared.table_changed(before, state.active.memory());
@@ -88,23 +88,24 @@ impl Replica {
         Ok(resolved)
     }
 
-    /// Hashes keys and copies long values, outside the lock.
-    fn prepare<'b>(&self, batches: &'b [Batch]) -> Vec<Ready<'b>> {
-        let mut ready = Vec::with_capacity(batches.iter().map(|b| b.ops.len()).sum());
-        for op in batches.iter().flat_map(|batch| &batch.ops) {
-            ready.push(match op {
-                Op::Put(key, value) => Ready::Set(self.shared.probe(key), Some(Incoming::new(value))),
-                Op::Delete(key) => Ready::Set(self.shared.probe(key), None),
-                Op::DeleteRange(start, end) => Ready::RemoveRange(start, end),
-            });
-        }
-        ready
+    /// Hashes keys and copies long values, outside the lock. Also returns whether a range is among the changes.
+    fn prepare<'b>(&self, changes: &[OpRef<'b>]) -> (Vec<Ready<'b>>, bool) {
+        let mut has_range = false;
+        let prepare = |change: &OpRef<'b>| match *change {
+            OpRef::Put(key, value) => Ready::Set(self.shared.probe(key), Some(Incoming::new(value))),
+            OpRef::Delete(key) => Ready::Set(self.shared.probe(key), None),
+            OpRef::DeleteRange(start, end) => {
+                has_range = true;
+                Ready::RemoveRange(start, end)
+            }
+        };
+        (changes.iter().map(prepare).collect(), has_range)
     }
 
-    fn insert_all(&self, table: &mut Table, ready: Vec<Ready<'_>>, resolved: Vec<Vec<Bytes>>) {
+    fn insert_all(&self, table: &mut Table, ready: Vec<Ready<'_>>, resolved: Vec<Vec<Bytes>>, prefetches: bool) {
         let (mut changes, mut resolved) = (ready.into_iter(), resolved.into_iter());
         while changes.len() > 0 {
-            if changes.len() >= PREFETCH_KEYS_MIN {
+            if prefetches && changes.len() >= PREFETCH_KEYS_MIN {
                 prefetch(table, changes.as_slice());
             }
             for change in changes.by_ref().take(PREFETCH_KEYS) {

@@ -12,6 +12,7 @@ use super::hidden::HiddenSpans;
 use super::merge::Span;
 use super::order::{Keys, Order};
 use super::prefetch::{PREFETCH_KEYS, load};
+use crate::SharedSlice;
 use crate::engine::value::{copied, owned};
 use bytes::Bytes;
 use hashbrown::HashTable;
@@ -56,8 +57,9 @@ pub(crate) enum Incoming<'a> {
 }
 
 impl Incoming<'_> {
-    pub(crate) fn new(value: &Bytes) -> Incoming<'_> {
-        if u8::try_from(value.len()).is_ok() { Incoming::Short(value) } else { Incoming::Long(owned(value)) }
+    #[inline]
+    pub(crate) fn new(value: SharedSlice<'_>) -> Incoming<'_> {
+        if u8::try_from(value.len()).is_ok() { Incoming::Short(value.get()) } else { Incoming::Long(owned(value)) }
     }
 }
 
@@ -222,6 +224,7 @@ impl Entries {
         place
     }
 
+    #[inline(always)]
     fn set(&mut self, place: u32, value: Option<Incoming<'_>>) {
         let Chunk { entries, bytes, .. } = &mut self.chunks[place as usize / CHUNK_ENTRIES];
         let entry = &mut entries[place as usize % CHUNK_ENTRIES];
@@ -242,6 +245,7 @@ impl Entries {
 }
 
 impl Keys for Entries {
+    #[inline(always)]
     fn key(&self, place: u32) -> &[u8] {
         self.slot(place).probe().bytes
     }
@@ -333,7 +337,7 @@ impl Table {
         self.entries.set(place, value);
     }
 
-    #[inline]
+    #[inline(always)]
     fn replace(&mut self, place: u32, value: Option<Incoming<'_>>) {
         if let Some(orders) = self.order.get_mut()
             && self.entries.has_value(place) != value.is_some()
@@ -407,7 +411,7 @@ mod tests {
     use super::*;
 
     fn put(table: &mut Table, key: &[u8], value: &[u8]) {
-        table.insert(Probe::new(key, 7), Some(Incoming::new(&Bytes::copy_from_slice(value))));
+        table.insert(Probe::new(key, 7), Some(Incoming::new((&Bytes::copy_from_slice(value)).into())));
     }
 
     fn get(table: &Table, key: &[u8]) -> Option<Bytes> {

@@ -12,11 +12,12 @@ use crate::redis::sites::SiteView;
 use crate::redis::tenant::Held;
 use crate::redis::versions;
 use command::{Command, Flag, Reply, Trait};
+use node::RunReader;
 
 impl ConnectionState {
     /// Checks a command, and then serves, postpones or refuses it.
     #[inline(always)]
-    pub(super) fn run(&mut self, command: Command, cx: Context<'_>) -> Action {
+    pub(super) fn run(&mut self, command: Command, reader: &mut RunReader<'_>, cx: Context<'_>) -> Action {
         let spec = command.spec;
         if self.router().must_wait(&command)
             || self.would_overtake_message(&command)
@@ -58,10 +59,10 @@ impl ConnectionState {
         // Without rules, only commands without keys and admin commands can be audited.
         let is_plain_data = || cx.table.map.audit.rules.is_empty() && spec.has_keys() && !spec.flags.has(Flag::Admin);
         if cx.gateway.audit.is_enabled() && !is_plain_data() {
-            return self.run_audited(command, cx);
+            return self.run_audited(command, reader, cx);
         }
         self.audit.awaited = None;
-        self.serve(command, cx)
+        self.serve(command, reader, cx)
     }
 
     /// The checks that refuse a command for good.
@@ -133,11 +134,11 @@ impl ConnectionState {
     }
 
     #[inline(never)]
-    fn run_audited(&mut self, command: Command, cx: Context<'_>) -> Action {
+    fn run_audited(&mut self, command: Command, reader: &mut RunReader<'_>, cx: Context<'_>) -> Action {
         match self.audit.clearance(&self.who, &command, self.multi.queue.as_ref(), cx) {
-            Clearance::Run(None) => self.serve(command, cx),
+            Clearance::Run(None) => self.serve(command, reader, cx),
             Clearance::Run(Some(audit)) => {
-                let mut action = self.serve(command, cx);
+                let mut action = self.serve(command, reader, cx);
                 hand_over(audit, &mut action, self.deferred.commands.first_mut(), self.local_stats.call.as_mut(), cx);
                 action
             }

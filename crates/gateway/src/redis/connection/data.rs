@@ -9,13 +9,19 @@ use crate::redis::in_flight::BlockedCommand;
 use crate::redis::scan;
 use cluster::{Consistency, Freshness, Request, Work};
 use command::{Command, Parsed, Reply};
-use node::{Read, ShardHandle};
+use node::{Attempt, Read, ReadTerms, RunReader, ShardHandle};
 use stdx::ShardId;
 
 impl ConnectionState {
     /// Routes a command that reads or writes keys.
     pub(super) fn data(&mut self, command: Command, cx: Context<'_>) -> Action {
+        self.data_in_run(command, &mut RunReader::new(cx.table), cx)
+    }
+
+    /// The same for a command that shares `reader` with others.
+    pub(super) fn data_in_run(&mut self, command: Command, reader: &mut RunReader<'_>, cx: Context<'_>) -> Action {
         if self.in_flight.read_set.is_some() {
+            reader.release();
             return self.read_validated(command, cx);
         }
         let preferred =
@@ -31,7 +37,7 @@ impl ConnectionState {
             self.tracking.track_reads(self.who.id.client, &command, cx);
         }
         let level = self.router().level(&command);
-        self.run_on(shard, command, level, cx)
+        self.run_on(shard, command, level, reader, cx)
     }
 
     /// Reads from the local replica where that meets `level`, and otherwise sends the command to the shard.
@@ -41,6 +47,7 @@ impl ConnectionState {
         shard: &ShardHandle,
         command: Command,
         level: Consistency,
+        reader: &mut RunReader<'_>,
         cx: Context<'_>,
     ) -> Action {
         self.local_stats.sample_hot(shard.id, self.who.profile.db, || command.first_key(), cx.gateway);
@@ -52,7 +59,7 @@ impl ConnectionState {
             _ => Freshness::Latest,
         };
         if is_first && command.spec.is_readonly() {
-            return self.read(shard, command, freshness, cx);
+            return self.read(shard, command, freshness, reader, cx);
         }
         let work = self.in_flight.work(command);
         self.forward(Box::new(Request { freshness, ..self.request(shard.id, work, cx) }), cx)
@@ -60,13 +67,39 @@ impl ConnectionState {
 
     /// Reads from the local replica, if it is fresh enough.
     #[inline(always)]
-    fn read(&mut self, shard: &ShardHandle, command: Command, freshness: Freshness, cx: Context<'_>) -> Action {
-        let is_latest = freshness == Freshness::Latest;
-        let confirmed = self.router().confirmed_index(shard, &command).filter(|_| is_latest);
+    fn read(
+        &mut self,
+        shard: &ShardHandle,
+        command: Command,
+        freshness: Freshness,
+        reader: &mut RunReader<'_>,
+        cx: Context<'_>,
+    ) -> Action {
+        let confirmed = self.router().confirmed_index(shard, &command).filter(|_| freshness == Freshness::Latest);
+        let (db, resp) = (self.who.profile.db, self.who.profile.resp);
+        let terms = ReadTerms { db, resp, freshness: confirmed.map_or(freshness, Freshness::Index) };
         let work = self.in_flight.work(command);
-        let mut request = self.request(shard.id, work, cx);
-        request.freshness = confirmed.map_or(freshness, Freshness::Index);
-        let (action, index) = match node::read(shard, &request, &cx.gateway.memory, cx.now, cx.wall) {
+        match reader.read(shard.id, &work, terms, cx.now, cx.wall) {
+            Ok((reply, index)) => self.served_locally(Action::Reply(reply), shard.id, freshness, index),
+            Err(attempt) => {
+                let request = Request { freshness: terms.freshness, ..self.request(shard.id, work, cx) };
+                self.finish_read(attempt, shard, request, freshness, cx)
+            }
+        }
+    }
+
+    /// Continues a read that was not answered under the lock. It is forwarded with `freshness`, whatever was confirmed.
+    #[inline(never)]
+    fn finish_read(
+        &mut self,
+        attempt: Attempt,
+        shard: &ShardHandle,
+        mut request: Request,
+        freshness: Freshness,
+        cx: Context<'_>,
+    ) -> Action {
+        let is_latest = freshness == Freshness::Latest;
+        let (action, index) = match attempt.finish(shard, &request, &cx.gateway.memory, cx.now, cx.wall) {
             Read::Done(reply, index) => (Action::Reply(reply), index),
             Read::Long(read) => {
                 self.local_stats.keep_args_for_slow_log(&request.work, cx);
@@ -85,8 +118,13 @@ impl ConnectionState {
                 return self.forward(Box::new(request), cx);
             }
         };
+        self.served_locally(action, shard.id, freshness, index)
+    }
+
+    #[inline(always)]
+    fn served_locally(&mut self, action: Action, shard: ShardId, freshness: Freshness, index: u64) -> Action {
         self.local_stats.local_read();
-        let ticket = self.reads.position.ticket(shard.id, freshness);
+        let ticket = self.reads.position.ticket(shard, freshness);
         match self.reads.observe(ticket, index, true) {
             Ok(()) => action,
             Err(refusal) => Action::Reply(refusal),

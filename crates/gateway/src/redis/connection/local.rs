@@ -51,7 +51,9 @@ impl ConnectionState {
             "client" => self.client(command, cx),
             "cluster" if command.spec.has(Trait::SlotArgument) => {
                 match commands::keys_of_slot(namespace, command, cx) {
-                    Ok((shard, level)) => return self.run_on(shard, command.clone(), level, cx),
+                    Ok((shard, level)) => {
+                        return self.run_on(shard, command.clone(), level, &mut node::RunReader::new(cx.table), cx);
+                    }
                     Err(reply) => reply,
                 }
             }

@@ -27,6 +27,7 @@ use crate::redis::audit::ConnectionAudit;
 use crate::redis::auth::Verdict;
 use crate::redis::clients::Profile;
 use crate::redis::commands::{ClientTracking, SyncHandshake};
+use crate::redis::confirmation::is_local_read;
 use crate::redis::deferred::Deferrals;
 use crate::redis::fan_out::on_all_shards;
 use crate::redis::in_flight::RequestsInFlight;
@@ -41,7 +42,7 @@ use crate::redis::route::Router;
 use crate::redis::tenant::Tenancy;
 use cluster::{Layout, NamespaceId};
 use command::{Args, Command, Parsed, Reply, ServedBy, SessionId, Trait};
-use node::RouteTable;
+use node::{RouteTable, RunReader};
 use stdx::ShardId;
 
 /// The state of one connection.
@@ -98,11 +99,19 @@ impl ConnectionState {
 
     /// Authorises and routes a parsed command, or answers words that are none.
     pub fn submit(&mut self, parsed: Parsed, cx: Context<'_>) -> Outcome {
+        self.submit_in_run(parsed, &mut RunReader::new(cx.table), cx)
+    }
+
+    /// The same for a command of a run. Consecutive reads of keys share the lock of `reader`, and any other command releases it.
+    pub fn submit_in_run(&mut self, parsed: Parsed, reader: &mut RunReader<'_>, cx: Context<'_>) -> Outcome {
+        if reader.is_locked() && !parsed.as_ref().is_ok_and(is_local_read) {
+            reader.release();
+        }
         self.follow_map(cx.table);
         self.reads.begin_command();
         let reply_mode = self.replies.begin_command();
         let action = match parsed {
-            Ok(command) => self.run(command, cx),
+            Ok(command) => self.run(command, reader, cx),
             Err(refused) => {
                 self.multi.fail();
                 self.local_stats.reject_call(refused.spec, cx);
@@ -131,14 +140,18 @@ impl ConnectionState {
 
     /// Runs a command that has passed all checks.
     #[inline(always)]
-    fn serve(&mut self, command: Command, cx: Context<'_>) -> Action {
+    fn serve(&mut self, command: Command, reader: &mut RunReader<'_>, cx: Context<'_>) -> Action {
         self.local_stats.begin_call(&command, cx);
         // Monitors see a transaction's commands when `EXEC` runs them.
         if !self.multi.is_open() && !command.spec.has(Trait::RunsQueue) {
             cx.gateway.monitors.feed(&self.who, &command, cx);
         }
         let is_data = command.spec.served_by == ServedBy::Shard && !self.multi.is_open();
-        if is_data { self.data(command, cx) } else { self.serve_other(command, cx) }
+        if is_data {
+            return self.data_in_run(command, reader, cx);
+        }
+        reader.release();
+        self.serve_other(command, cx)
     }
 
     /// Apart, so that the many handlers that are inlined here do not enlarge the stack frame of a data command.

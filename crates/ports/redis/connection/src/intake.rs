@@ -6,7 +6,7 @@ use super::{BUFFER_KEEP_BYTES, Connection, Effect, Notice, OUTPUT_PAUSE_BYTES, R
 use bytes::BytesMut;
 use command::{Command, Fault, Parsed};
 use gateway::{Action, Context, Finish, Outcome};
-use node::LARGE_BYTES;
+use node::{LARGE_BYTES, RunReader};
 use stdx::{Mono, WallMs};
 
 /// The most reads that one connection may have in flight. Their replies may be large, and are buffered until earlier
@@ -64,6 +64,12 @@ impl<S: Shell> Connection<S> {
     /// Whether flow control lets another command run.
     #[inline]
     pub(super) fn can_run(&self) -> bool {
+        self.can_continue() && (self.pipeline.is_empty() || !self.pipeline.has_stale_path(&self.table, self.node))
+    }
+
+    /// The same within a batch. Its requests are submitted together, so only a path to a replica that does not lead is checked again.
+    #[inline]
+    fn can_continue(&self) -> bool {
         !self.is_closing()
             && self.gathering.is_none()
             && self.may_encode()
@@ -79,7 +85,7 @@ impl<S: Shell> Connection<S> {
             && !self.pipeline.has_long_read()
             && (self.in_flight.bytes < LARGE_BYTES || !self.memory.budget().is_exhausted())
             && self.pipeline.ready_bytes() < OUTPUT_PAUSE_BYTES
-            && !self.pipeline.has_stale_path(&self.table, self.node)
+            && !(self.pipeline.may_have_replica_path() && self.pipeline.has_stale_path(&self.table, self.node))
     }
 
     /// Runs commands from the input. Returns whether there were any.
@@ -95,12 +101,15 @@ impl<S: Shell> Connection<S> {
         if let Some(args) = due {
             self.command(Command::checked(args), now, wall);
         }
-        while self.may_take()
-            && let Some(parsed) = self.run.pop().or_else(|| self.decode(now, wall))
-        {
+        let table = self.table.clone();
+        let mut reader = RunReader::new(&table);
+        let mut may_take = self.may_take();
+        while may_take && let Some(parsed) = self.run.pop().or_else(|| self.decode(&mut reader, now, wall)) {
             any = true;
-            self.command(parsed, now, wall);
+            self.command_in_run(parsed, &mut reader, now, wall);
+            may_take = self.wait.is_none() && self.can_continue();
         }
+        reader.release();
         self.run.shrink();
         let kept_max = if self.input.is_empty() { BUFFER_KEEP_BYTES } else { READ_BYTES };
         if received - self.input.len() > kept_max {
@@ -116,7 +125,8 @@ impl<S: Shell> Connection<S> {
 
     /// Decodes the next run, or else one request of any kind, and returns the first command.
     #[inline(never)]
-    fn decode(&mut self, now: Mono, wall: WallMs) -> Option<Parsed> {
+    fn decode(&mut self, reader: &mut RunReader<'_>, now: Mono, wall: WallMs) -> Option<Parsed> {
+        reader.release();
         if self.input.is_empty() {
             return None;
         }
@@ -139,16 +149,23 @@ impl<S: Shell> Connection<S> {
         None
     }
 
-    #[inline(always)]
+    /// Runs a command that has waited.
     pub(super) fn command(&mut self, parsed: Parsed, now: Mono, wall: WallMs) {
+        let table = self.table.clone();
+        self.command_in_run(parsed, &mut RunReader::new(&table), now, wall);
+    }
+
+    #[inline(always)]
+    fn command_in_run(&mut self, parsed: Parsed, reader: &mut RunReader<'_>, now: Mono, wall: WallMs) {
         if self.drain_until.is_some() {
             return self.refuse_while_draining();
         }
         if self.shell.intercepts(&self.state) {
+            reader.release();
             return self.intercepted_command(parsed, now, wall);
         }
         let cx = Context { gateway: self.shell.gateway(), table: &self.table, now, wall };
-        let outcome = self.state.submit(parsed, cx);
+        let outcome = self.state.submit_in_run(parsed, reader, cx);
         self.carry_out(outcome, None, now, wall);
     }
 

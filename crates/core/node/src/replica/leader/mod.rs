@@ -24,7 +24,7 @@ use super::wait_reason::{WaitReason, WaitReasons};
 use super::{AppliedState, Context, Queue, Step};
 use crate::io::Task;
 use crate::worker::StateConfig;
-use crate::worker::entry::Payload;
+use crate::worker::entry::Header;
 use cluster::NamespaceId;
 use cluster::placement::Rules;
 use command::Fault;
@@ -166,11 +166,11 @@ impl<R: Clone> Leader<R> {
     }
 
     /// An entry was applied. Returns whether it is the first of this term.
-    pub fn applied(&mut self, term: u64, payload: Option<&Payload>, cx: &mut Context<'_, R>) -> bool {
+    pub fn applied(&mut self, term: u64, header: Option<&Header>, cx: &mut Context<'_, R>) -> bool {
         if term != self.proposer.term {
             return false;
         }
-        if let Some(&Payload { sequence, .. }) = payload.filter(|payload| payload.proposer == cx.state.node) {
+        if let Some(&Header { sequence, .. }) = header.filter(|header| header.proposer == cx.state.node) {
             self.proposer.applied(sequence, cx);
             self.transactions.applied(sequence);
             self.feed.applied(sequence, cx);

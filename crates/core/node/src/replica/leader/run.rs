@@ -88,13 +88,16 @@ impl<R: Clone> Leader<R> {
         view: &dyn View,
         cx: &mut Context<'_, R>,
     ) -> Option<Interruption<R>> {
-        let env = cx.env();
-        for _ in 0..TASKS_MAX {
+        let (env, expected) = (cx.env(), tasks.len().min(TASKS_MAX));
+        for done in 0..TASKS_MAX {
             let task = tasks.as_mut_slice().first_mut()?;
             if !self.joins_run(task, queue, cx) {
                 break;
             }
             (self.proposer.proposals.pending.stamper)(&mut task.to, Milestone::Evaluating(cx.now));
+            if done == 1 {
+                self.proposer.expect_waiters(expected - 1);
+            }
             let (request, order) = (&*task.request, self.proposer.next_order());
             let Work::Single(command) = &request.work else { unreachable!("a run has only single commands") };
             cx.handle().uses().note(order, || request.work.scope());

@@ -37,8 +37,6 @@ pub(super) use wait_queue::WaitQueue;
 const IN_FLIGHT_MAX: usize = 4;
 /// An entry is closed at this size, in bytes; one command may exceed it.
 const ENTRY_BYTES_TARGET: usize = 1 << 20;
-/// The batch of an entry up to this size is kept for applying. A larger one is decoded, so that its large values share the entry's memory.
-const KEPT_BATCH_BYTES_MAX: usize = 64 << 10;
 
 /// The numbers of evaluations jump by multiples of this, because requests are sampled by them.
 const ORDER_STEP: u64 = crate::uses::ONE_IN;
@@ -216,6 +214,14 @@ impl<R: Clone> Proposer<R> {
         )
     }
 
+    /// A hint that so many further tasks are about to wait for the entry under construction.
+    pub fn expect_waiters(&mut self, count: usize) {
+        if let Some((builder, waiters)) = self.entry.as_mut().filter(|(_, waiters)| !waiters.is_empty()) {
+            waiters.reserve(count);
+            builder.expect_changes(count);
+        }
+    }
+
     /// Makes sure that an entry is proposed, even without effects. Its commit proves the shard's time, and that this replica leads.
     pub fn force_entry(&mut self, cx: &mut Context<'_, R>) {
         self.build(cx, |builder, _| builder.prove_time());
@@ -325,15 +331,10 @@ impl<R: Clone> Proposer<R> {
         let Proposals { next_sequence: sequence, epoch, .. } = self.proposals;
         self.proposals.next_sequence += 1;
         self.puts += batch.ops.iter().filter(|op| matches!(op, Op::Put(..))).count();
-        let payload = Payload { proposer: cx.state.node, sequence, stamp, batch };
-        let entries = vec![payload.encode()];
-        let is_kept = entries[0].len() <= KEPT_BATCH_BYTES_MAX;
+        let entries = vec![Payload { proposer: cx.state.node, sequence, stamp, batch }.encode()];
         let claim = if cx.conditions.is_disk_full() { weakest_claim(&waiters) } else { Claim::Growth };
         let (shard, term) = (cx.handle().id, self.term);
         self.proposals.pending.push(sequence, epoch, term, waiters);
-        if is_kept {
-            self.proposals.pending.keep_batch(payload.batch);
-        }
         cx.out.push(StateOutput::Consensus(ConsensusInput::Propose { shard, epoch, sequence, term, entries, claim }));
     }
 

@@ -8,12 +8,10 @@
 use crate::io::Task;
 use crate::milestone::{Milestone, Stamper};
 use crate::replica::notifications::Notifications;
-use crate::worker::entry::Payload;
+use crate::worker::entry::Header;
 use command::{Fault, Reply};
-use consensus::Entry;
 use std::collections::VecDeque;
 use stdx::{Mono, NodeId};
-use storage::Batch;
 
 /// A task that was evaluated and waits for the entry that its answer depends on.
 #[derive(Debug)]
@@ -36,16 +34,14 @@ struct Proposal<R> {
     index: Option<u64>,
     waiters: Vec<Waiter<R>>,
     notifications: Option<Notifications>,
-    /// The entry's batch, so that applying it needs no decoding.
-    batch: Option<Batch>,
 }
 
 impl<R> Proposal<R> {
     /// Whether the log entry at `index` is this proposal.
-    fn stands_at(&self, index: u64, term: u64, node: NodeId, payload: Option<&Payload>) -> bool {
+    fn stands_at(&self, index: u64, term: u64, node: NodeId, header: Option<&Header>) -> bool {
         self.index == Some(index)
             && term == self.term
-            && payload.is_some_and(|p| p.proposer == node && p.sequence == self.sequence)
+            && header.is_some_and(|p| p.proposer == node && p.sequence == self.sequence)
     }
 
     fn assert_precedes(&self, sequence: u64, epoch: u64, term: u64) {
@@ -124,21 +120,7 @@ impl<R> Pending<R> {
             index: None,
             waiters,
             notifications: Some(Notifications::default()),
-            batch: None,
         });
-    }
-
-    /// Keeps the batch of the newest proposal until it is applied.
-    pub fn keep_batch(&mut self, batch: Batch) {
-        if let Some(newest) = self.queue.back_mut() {
-            newest.batch = Some(batch);
-        }
-    }
-
-    /// Takes the batch of this node's proposal with `sequence`, if that proposal is `entry`.
-    pub fn take_batch(&mut self, entry: &Entry, sequence: u64) -> Option<Batch> {
-        let is_it = |p: &&mut Proposal<R>| (p.sequence, p.index, p.term) == (sequence, Some(entry.index), entry.term);
-        self.queue.iter_mut().find(is_it)?.batch.take()
     }
 
     /// Sets the notifications to send when the newest proposal is applied.
@@ -154,9 +136,9 @@ impl<R> Pending<R> {
         node: NodeId,
         index: u64,
         term: u64,
-        payload: Option<&Payload>,
+        header: Option<&Header>,
     ) -> Option<Notifications> {
-        let ours = self.queue.iter_mut().find(|p| p.stands_at(index, term, node, payload));
+        let ours = self.queue.iter_mut().find(|p| p.stands_at(index, term, node, header));
         ours.and_then(|p| p.notifications.take())
     }
 
@@ -211,7 +193,7 @@ impl<R> Pending<R> {
         node: NodeId,
         index: u64,
         term: u64,
-        payload: Option<&Payload>,
+        header: Option<&Header>,
         mut answer: impl FnMut(Task<R>, Result<Reply, Fault>),
     ) {
         let mut overwritten = Vec::new();
@@ -228,7 +210,7 @@ impl<R> Pending<R> {
             if at > index {
                 break;
             }
-            let ours = front.stands_at(index, term, node, payload);
+            let ours = front.stands_at(index, term, node, header);
             let Some(done) = self.queue.pop_front() else { break };
             if ours {
                 done.waiters.into_iter().for_each(|waiter| answer(waiter.task, Ok(waiter.reply)));

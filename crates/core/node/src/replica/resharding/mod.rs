@@ -37,7 +37,7 @@ use size::Rate;
 use state::split::{self, Given};
 use std::time::Duration;
 use stdx::{Mono, ShardId};
-use storage::Batch;
+use storage::{Batch, OpRef};
 use transfer::{SlotTransfer, Target};
 
 /// How shards are split and merged.
@@ -134,9 +134,9 @@ impl Resharding {
     }
 
     /// Records applied batches, which a copy under way must follow.
-    pub fn note(&mut self, batches: &[Batch]) {
+    pub fn note(&mut self, changes: &[OpRef<'_>]) {
         if let Some(giving) = &mut self.giving {
-            giving.copying.note(batches);
+            giving.copying.note(changes.iter().copied());
         }
     }
 

@@ -61,7 +61,7 @@ impl<D: Disk + Clone> ConsensusSide<D> {
         for (_, numbers) in &mut self.in_flight {
             numbers.retain(|(s, _)| *s != shard);
         }
-        Some(old)
+        Some(*old)
     }
 
     pub(super) fn snapshot_taken(&mut self, shard: ShardId, to: NodeId, meta: Option<SnapshotMeta>, now: Mono) {

@@ -35,7 +35,7 @@ use state::{Budget, ScriptLimits, ScriptServer};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use stdx::{Mono, NodeId, Rng, ShardId, WallMs};
+use stdx::{Mono, NodeId, Rng, ShardId, ShardMap, WallMs};
 use storage::{EngineError, Replica};
 use system::SystemShard;
 use transfer::Transfers;
@@ -85,7 +85,7 @@ pub const SWEEP_INTERVAL: Duration = Duration::from_millis(100);
 pub struct StateSide<R> {
     config: StateConfig,
     /// The shards that are not offloaded.
-    shards: BTreeMap<ShardId, Box<ReplicaMachine<R>>>,
+    shards: ShardMap<Box<ReplicaMachine<R>>>,
     offloads: Offloads<R>,
     touched: ShardSet,
     transfers: Transfers,
