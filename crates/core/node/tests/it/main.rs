@@ -18,6 +18,7 @@ mod misses;
 mod order;
 mod polling;
 mod proof;
+mod run_reads;
 mod scripts;
 mod split;
 mod time;
