@@ -46,11 +46,7 @@ impl Put for Vec<u8> {
     }
     #[inline]
     fn put_varint(&mut self, v: u64) {
-        match v {
-            ..0x80 => self.push(v as u8),
-            0x80..0x4000 => self.extend_from_slice(&[v as u8 | 0x80, (v >> 7) as u8]),
-            _ => put_long_varint(self, v),
-        }
+        if v < 0x80 { self.push(v as u8) } else { put_long_varint(self, v) }
     }
     #[inline]
     fn put_bytes(&mut self, v: &[u8]) {
@@ -66,6 +62,9 @@ const CONTINUES: u64 = 0x8080_8080_8080_8080;
 
 /// Encodes the first eight bytes at once: IDs and times have that many.
 fn put_long_varint(out: &mut Vec<u8>, v: u64) {
+    if v < 0x4000 {
+        return out.extend_from_slice(&[v as u8 | 0x80, (v >> 7) as u8]);
+    }
     let halves = v & 0x0fff_ffff | (v & 0x00ff_ffff_f000_0000) << 4;
     let quarters = halves & 0x0000_3fff_0000_3fff | (halves & 0x0fff_c000_0fff_c000) << 2;
     let septets = quarters & 0x007f_007f_007f_007f | (quarters & 0x3f80_3f80_3f80_3f80) << 1;
@@ -183,7 +182,7 @@ impl Reader {
         self.array().map(u64::from_le_bytes)
     }
 
-    #[inline]
+    #[inline(always)]
     fn array<const N: usize>(&mut self) -> Result<[u8; N], DecodeError> {
         let array = *self.bytes[self.at..].first_chunk().ok_or(DecodeError::Truncated)?;
         self.at += N;

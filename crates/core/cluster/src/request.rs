@@ -226,6 +226,11 @@ impl Work {
     #[inline]
     #[must_use]
     pub fn size_bytes(&self) -> usize {
+        if let Work::Single(command) = self { command.size_bytes() } else { self.size_of_any() }
+    }
+
+    #[inline(never)]
+    fn size_of_any(&self) -> usize {
         match self {
             Work::Single(command) | Work::Blocking { command, .. } | Work::Everywhere { command, .. } => {
                 command.size_bytes()

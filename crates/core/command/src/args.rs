@@ -112,6 +112,14 @@ impl FromIterator<Bytes> for Args {
     }
 }
 
+/// Cheaper than collecting, because the size of the allocation is known.
+impl<const N: usize> From<[Bytes; N]> for Args {
+    #[inline]
+    fn from(words: [Bytes; N]) -> Args {
+        Args { words: Arc::new(words), summary: Summary::default() }
+    }
+}
+
 impl From<Words> for Args {
     fn from(words: Words) -> Args {
         Args { words, summary: Summary::default() }

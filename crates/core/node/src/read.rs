@@ -265,6 +265,23 @@ fn holds(
     if held.is_none() && handle.inherits() {
         return false;
     }
+    let is_whole = if handle.layout == Layout::Colocated {
+        slots == SlotRange::ALL && directory.prepared().is_empty()
+    } else {
+        held.is_none()
+    };
+    is_whole || holds_part(handle, directory, work, freshness, held, slots)
+}
+
+#[inline(never)]
+fn holds_part(
+    handle: &ShardHandle,
+    directory: &Directory,
+    work: &Work,
+    freshness: Freshness,
+    held: Option<SlotRange>,
+    slots: SlotRange,
+) -> bool {
     if handle.layout == Layout::Colocated {
         let is_here = |command| slots == SlotRange::ALL || is_confined(command, slots);
         let is_free = |command| freshness == Freshness::Any || !directory.prepared().blocks(command);

@@ -181,6 +181,7 @@ impl Directory {
 
     /// The locks of prepared transactions.
     #[must_use]
+    #[inline]
     pub fn prepared(&self) -> &PreparedLocks {
         &self.prepared
     }

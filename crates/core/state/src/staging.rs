@@ -362,7 +362,7 @@ impl Staging<'_> {
     }
 
     /// The keyspace of `db` as of the last proposal.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn keyspace(&mut self, db: u16) -> Result<u32, EngineError> {
         // Reads in a keyspace that a pending flush allocated depend on that flush.
         if let Hit::Decided(sequence, _) = self.overlay.get(&records::directory_key(db)) {

@@ -89,7 +89,7 @@ impl<'a> OpRef<'a> {
     }
 }
 
-#[inline]
+#[inline(always)]
 fn take_length(rest: &mut &[u8]) -> Result<usize, DecodeError> {
     let (length, bytes) = peek_varint(rest)?;
     *rest = &rest[bytes..];
@@ -98,8 +98,14 @@ fn take_length(rest: &mut &[u8]) -> Result<usize, DecodeError> {
 
 #[inline(always)]
 fn take_bytes<'a>(rest: &mut &'a [u8]) -> Result<&'a [u8], DecodeError> {
-    let length = take_length(rest)?;
-    rest.split_off(..length).ok_or(DecodeError::Truncated)
+    let (length, from) = match **rest {
+        [length @ ..0x80, ref from @ ..] => (length.into(), from),
+        [low, high @ ..0x80, ref from @ ..] => (usize::from(low & 0x7f) | usize::from(high) << 7, from),
+        _ => (take_length(rest)?, *rest),
+    };
+    let bytes;
+    (bytes, *rest) = from.split_at_checked(length).ok_or(DecodeError::Truncated)?;
+    Ok(bytes)
 }
 
 impl<'a> From<&'a Op> for OpRef<'a> {

@@ -77,7 +77,7 @@ impl Miss {
 }
 
 /// Returns the result of `work`, and the mode at its end.
-#[inline]
+#[inline(always)]
 fn in_mode<T>(mode: Mode, work: impl FnOnce() -> T) -> (T, Mode) {
     let outer = MODE.replace(mode);
     let result = work();
@@ -88,7 +88,7 @@ fn in_mode<T>(mode: Mode, work: impl FnOnce() -> T) -> (T, Mode) {
 ///
 /// # Errors
 /// The first read that needs the disk. It has failed with [`EngineError::Miss`].
-#[inline]
+#[inline(always)]
 pub fn without_waiting<T>(work: impl FnOnce() -> T) -> Result<T, Miss> {
     match in_mode(Mode::Refused, work) {
         (_, Mode::Missed) => Err(Miss(MISS.take().map(Box::new))),

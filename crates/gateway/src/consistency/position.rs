@@ -107,7 +107,7 @@ impl Position {
     ///
     /// # Errors
     /// The reply is older than the session. The shard's entry is dropped, so the next read succeeds.
-    #[inline]
+    #[inline(always)]
     pub fn observe(&mut self, ticket: Ticket, index: u64) -> Result<(), FutureToken> {
         // The replies of a run have the same index, so only the first one has anything to tell.
         let is_known = self.floors[..] == [(ticket.shard, index)] && index > 0 && ticket.epoch == self.epoch;

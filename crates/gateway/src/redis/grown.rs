@@ -141,12 +141,14 @@ impl NamespaceView {
     /// Whether the reply may reflect shards other than the one that is asked.
     #[inline]
     pub(crate) fn may_span_shards(&self, request: &Request, table: &RouteTable) -> bool {
-        let is_within = |shard: &Arc<ShardHandle>| {
-            // Either the replica or the map may be outdated.
-            let slots = [shard.slots(), shard.extent().slots];
-            !matches!(request.work, Work::Transaction { .. })
-                && request.work.commands().iter().all(|command| slots.iter().all(|slots| is_confined(command, *slots)))
-        };
-        self.is_grown && !table.shards.get(&request.shard).is_some_and(is_within)
+        self.is_grown && !table.shards.get(&request.shard).is_some_and(|shard| is_within(&request.work, shard))
     }
+}
+
+#[inline(never)]
+fn is_within(work: &Work, shard: &ShardHandle) -> bool {
+    // Either the replica or the map may be outdated.
+    let slots = [shard.slots(), shard.extent().slots];
+    !matches!(work, Work::Transaction { .. })
+        && work.commands().iter().all(|command| slots.iter().all(|slots| is_confined(command, *slots)))
 }

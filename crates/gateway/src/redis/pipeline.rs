@@ -293,6 +293,7 @@ impl<M> Pipeline<M> {
     }
 
     /// Records the request in `slot` as the blocking command, if its task is one.
+    #[inline(always)]
     pub fn may_block<R>(&mut self, slot: u64, task: &Task<R>) {
         if let (Some(blocking), Work::Blocking { number, .. }) = (&task.blocking, &task.request.work) {
             let (session, shard, ended) = (task.request.session, task.request.shard, blocking.ended.clone());

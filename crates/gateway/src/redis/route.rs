@@ -58,6 +58,9 @@ impl Router<'_> {
     /// The level at which a command runs.
     #[inline(always)]
     pub(crate) fn level(&self, command: &Command) -> Consistency {
+        if !command.spec.is_readonly() {
+            return Consistency::Linearizable;
+        }
         let readonly = self.who.profile.readonly.then_some(Consistency::Eventual);
         let Some(level) = self.reads.chosen_level(self.who).or(readonly) else { return Consistency::Linearizable };
         // The leader orders invalidations and WATCH, so the reads that they guard must not be older. Scripts and
@@ -66,7 +69,7 @@ impl Router<'_> {
             || self.multi.watching.is_some()
             || command.spec.group == Group::Scripting
             || command.may_wait();
-        if command.spec.is_readonly() && !needs_leader { level } else { Consistency::Linearizable }
+        if needs_leader { Consistency::Linearizable } else { level }
     }
 
     /// The shard of a command's keys.

@@ -9,7 +9,7 @@ use cluster::{ForwardedReply, PeerMessage, Request, Work};
 use command::{Fault, Reply};
 use node::{ConsensusInput, LARGE_BYTES, Read, RouteTable, StateInput, Task, worker_of};
 use std::sync::Arc;
-use stdx::{NodeId, ShardId};
+use stdx::{Mono, NodeId, ShardId};
 
 /// The error for an unknown request, which a node of a later release has forwarded.
 const UNSUPPORTED: &str = "ERR the shard's leader runs an earlier release, which does not support this; nothing was \
@@ -28,6 +28,8 @@ pub struct Router {
     table: Arc<RouteTable>,
     table_version: u64,
     recorder: Recorder,
+    /// When the batch's first write was queued. The timeouts of all its writes count from then.
+    queued_at: Option<Mono>,
 }
 
 /// What one worker gets from a batch.
@@ -44,7 +46,7 @@ impl Router {
         let workers = node.workers.iter().map(|_| Batch::default()).collect();
         let (table_version, table) = (node.shared.version(), node.shared.table());
         let (wakes, recorder) = (Wakes::default(), Recorder::default());
-        Router { node, from, workers, replies: Vec::new(), wakes, table, table_version, recorder }
+        Router { node, from, workers, replies: Vec::new(), wakes, table, table_version, recorder, queued_at: None }
     }
 
     /// Takes one message.
@@ -156,6 +158,13 @@ impl Router {
             return self.reply(id, ForwardedReply::Failed(Fault::Overloaded));
         }
         let is_unordered = request.is_replica_read();
+        if !is_unordered && !request.work.is_read() {
+            let now = *self.queued_at.get_or_insert_with(clock::now);
+            if self.recorder.is_in_step() {
+                self.recorder.end_step(clock::now());
+            }
+            return self.queue(id, request, now);
+        }
         let is_first = || is_unordered || !self.node.routing.forwards_under_way(self.from, request.session.client);
         if self.table_version != self.node.shared.version() {
             self.table_version = self.node.shared.version();
@@ -187,15 +196,18 @@ impl Router {
             Read::Pass if is_unordered && leader != Some(self.node.id) => {
                 self.reply(id, ForwardedReply::Failed(Fault::NotLeader { leader }))
             }
-            Read::Miss(_) | Read::Pass => {
-                let to = self.node.forward_began(self.from, id, &request);
-                let tasks = &mut self.batch(request.shard).tasks;
-                if tasks.len() == 1 {
-                    tasks.reserve(TASKS_EXPECTED);
-                }
-                tasks.push(Task::new(request, now, to));
-            }
+            Read::Miss(_) | Read::Pass => self.queue(id, request, now),
         }
+    }
+
+    #[inline(always)]
+    fn queue(&mut self, id: u64, request: Box<Request>, now: Mono) {
+        let to = self.node.forward_began(self.from, id, &request);
+        let tasks = &mut self.batch(request.shard).tasks;
+        if tasks.len() == 1 {
+            tasks.reserve(TASKS_EXPECTED);
+        }
+        tasks.push(Task::new(request, now, to));
     }
 
     fn reply(&mut self, id: u64, outcome: ForwardedReply) {
@@ -209,6 +221,7 @@ impl Router {
 
     /// Hands the batch over.
     pub fn finish(&mut self) {
+        self.queued_at = None;
         if !self.recorder.is_empty() {
             self.recorder.flush(&self.node.tracer.journal, self.from.0 as usize, clock::now());
         }

@@ -192,13 +192,17 @@ impl Node {
 
     fn carry_out(&self, dispatcher: &mut Dispatcher<Waiter>, out: Vec<DispatchOutput<Waiter>>, wakes: &mut Wakes) {
         let mut local: BTreeMap<usize, Vec<Task<Waiter>>> = BTreeMap::new();
-        let mut forwards: BTreeMap<NodeId, Vec<PeerMessage>> = BTreeMap::new();
+        let mut forwards: Vec<(NodeId, Vec<PeerMessage>)> = Vec::new();
         let count = out.len();
         for output in out {
             match output {
                 DispatchOutput::Local { worker, task } => local.entry(worker).or_default().push(task),
                 DispatchOutput::Send(to, message) => {
-                    forwards.entry(to).or_insert_with(|| Vec::with_capacity(count)).push(message)
+                    let at = forwards.iter().position(|(node, _)| *node == to).unwrap_or_else(|| {
+                        forwards.push((to, Vec::with_capacity(count)));
+                        forwards.len() - 1
+                    });
+                    forwards[at].1.push(message);
                 }
                 DispatchOutput::Reply(to, answer, index) => self.answer(to, answer, index, wakes),
             }

@@ -54,6 +54,11 @@ impl Recorder {
         self.step = Step::Reading(AnswerRun { peer, first_id: id, last_id: id, milestones, is_direct: true });
     }
 
+    /// Whether a step has begun, and not ended.
+    pub(crate) fn is_in_step(&self) -> bool {
+        !matches!(self.step, Step::Other)
+    }
+
     /// Ends the current step, if there is one.
     pub(crate) fn end_step(&mut self, end: Mono) {
         match std::mem::take(&mut self.step) {
@@ -104,10 +109,7 @@ impl Recorder {
 
     /// Whether there is nothing to flush.
     pub fn is_empty(&self) -> bool {
-        matches!(self.step, Step::Other)
-            && self.entries.is_empty()
-            && self.evaluations.is_empty()
-            && self.answers.is_empty()
+        !self.is_in_step() && self.entries.is_empty() && self.evaluations.is_empty() && self.answers.is_empty()
     }
 
     /// Ends the current step, and moves all records into a worker's rings. Call it before the round's replies are sent.

@@ -53,8 +53,7 @@ impl<T> IdMap<T> {
 
     #[inline]
     pub fn remove(&mut self, id: u64) -> Option<T> {
-        let at = self.position(id)?;
-        let value = self.slots[at].1.take()?;
+        let value = if self.first() == Some(id) { self.slots.pop_front()?.1 } else { self.take_within(id) }?;
         self.len -= 1;
         while self.slots.front().is_some_and(|(_, value)| value.is_none()) {
             self.slots.pop_front();
@@ -63,6 +62,12 @@ impl<T> IdMap<T> {
             self.compact();
         }
         Some(value)
+    }
+
+    #[inline(never)]
+    fn take_within(&mut self, id: u64) -> Option<T> {
+        let at = self.position(id)?;
+        self.slots[at].1.take()
     }
 
     #[cold]

@@ -56,7 +56,7 @@ impl<R> Queue<R> {
     }
 
     /// Whether a task must wait until the replica is offloaded.
-    #[inline]
+    #[inline(always)]
     pub fn needs_offload(&self, task: &Task<R>, conditions: &Conditions) -> bool {
         let work = &task.request.work;
         !conditions.is_offloaded

@@ -20,6 +20,7 @@ impl Wire for u64 {
     fn put(&self, out: &mut Vec<u8>) {
         out.put_varint(*self);
     }
+    #[inline(always)]
     fn read(r: &mut Reader) -> Result<u64, DecodeError> {
         r.varint()
     }
@@ -29,6 +30,7 @@ impl Wire for u32 {
     fn put(&self, out: &mut Vec<u8>) {
         out.put_varint(u64::from(*self));
     }
+    #[inline(always)]
     fn read(r: &mut Reader) -> Result<u32, DecodeError> {
         r.varint()?.try_into().map_err(|_| DecodeError::Malformed("number exceeds 32 bits"))
     }
@@ -38,6 +40,7 @@ impl Wire for u16 {
     fn put(&self, out: &mut Vec<u8>) {
         out.put_varint(u64::from(*self));
     }
+    #[inline(always)]
     fn read(r: &mut Reader) -> Result<u16, DecodeError> {
         r.varint()?.try_into().map_err(|_| DecodeError::Malformed("number exceeds 16 bits"))
     }
@@ -47,6 +50,7 @@ impl Wire for u8 {
     fn put(&self, out: &mut Vec<u8>) {
         out.put_u8(*self);
     }
+    #[inline(always)]
     fn read(r: &mut Reader) -> Result<u8, DecodeError> {
         r.u8()
     }
@@ -67,6 +71,7 @@ impl Wire for bool {
     fn put(&self, out: &mut Vec<u8>) {
         out.put_u8(u8::from(*self));
     }
+    #[inline(always)]
     fn read(r: &mut Reader) -> Result<bool, DecodeError> {
         match r.u8()? {
             0 => Ok(false),
@@ -129,6 +134,7 @@ impl Wire for NodeId {
     fn put(&self, out: &mut Vec<u8>) {
         self.0.put(out);
     }
+    #[inline(always)]
     fn read(r: &mut Reader) -> Result<NodeId, DecodeError> {
         u64::read(r).map(NodeId)
     }
@@ -138,6 +144,7 @@ impl Wire for ShardId {
     fn put(&self, out: &mut Vec<u8>) {
         self.0.put(out);
     }
+    #[inline(always)]
     fn read(r: &mut Reader) -> Result<ShardId, DecodeError> {
         u32::read(r).map(ShardId)
     }
@@ -174,6 +181,7 @@ impl<A: Wire, B: Wire> Wire for (A, B) {
         self.0.put(out);
         self.1.put(out);
     }
+    #[inline(always)]
     fn read(r: &mut Reader) -> Result<(A, B), DecodeError> {
         Ok((A::read(r)?, B::read(r)?))
     }
@@ -185,6 +193,7 @@ impl<A: Wire, B: Wire, C: Wire> Wire for (A, B, C) {
         self.1.put(out);
         self.2.put(out);
     }
+    #[inline(always)]
     fn read(r: &mut Reader) -> Result<(A, B, C), DecodeError> {
         Ok((A::read(r)?, B::read(r)?, C::read(r)?))
     }

@@ -83,7 +83,8 @@ impl Wire for Forwarding {
         let incarnation = r.u64()?;
         let (sequence, epoch, acknowledged) = Wire::read(r)?;
         let (is_resend, follows) = Wire::read(r)?;
-        Ok(Forwarding { incarnation, sequence, epoch, is_resend, follows, acknowledged, finished_waits: Vec::read(r)? })
+        let finished_waits = if r.skip_if(&[0]) { Vec::new() } else { Vec::read(r)? };
+        Ok(Forwarding { incarnation, sequence, epoch, is_resend, follows, acknowledged, finished_waits })
     }
 }
 
@@ -211,7 +212,11 @@ impl Wire for Command {
         }
         // An iterator of a known length fills the list with one allocation.
         let mut read = Ok(());
-        let args: Args = (0..count).map(|_| r.bytes().map_err(|error| read = Err(error)).unwrap_or_default()).collect();
+        let args: Args = match count {
+            2 => [r.bytes()?, r.bytes()?].into(),
+            3 => [r.bytes()?, r.bytes()?, r.bytes()?].into(),
+            _ => (0..count).map(|_| r.bytes().map_err(|error| read = Err(error)).unwrap_or_default()).collect(),
+        };
         read?;
         Command::checked(args).map_err(|_| DecodeError::Malformed("command that this node does not serve"))
     }

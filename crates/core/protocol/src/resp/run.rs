@@ -44,13 +44,17 @@ impl Layout {
 #[inline(always)]
 fn header(data: &[u8], at: usize, prefix: u8) -> Option<(usize, usize)> {
     let digit = |byte: u8| usize::from(byte - b'0');
-    let (number, digits) = match *data.get(at..)?.strip_prefix(&[prefix])? {
+    // No complete request ends within six bytes of a header's start.
+    let [_, line @ ..] = data.get(at..)?.first_chunk::<6>().filter(|line| line[0] == prefix)?;
+    let (number, digits) = match *line {
         [a @ b'0'..=b'9', b'\r', b'\n', ..] => (digit(a), 1),
-        [a @ b'1'..=b'9', b @ b'0'..=b'9', b'\r', b'\n', ..] => (digit(a) * 10 + digit(b), 2),
-        [a @ b'1'..=b'9', b @ b'0'..=b'9', c @ b'0'..=b'9', b'\r', b'\n', ..] => {
+        [a @ b'1'..=b'9', b @ b'0'..=b'9', b'\r', b'\n', _] => (digit(a) * 10 + digit(b), 2),
+        [a @ b'1'..=b'9', b @ b'0'..=b'9', c @ b'0'..=b'9', b'\r', b'\n'] => {
             (digit(a) * 100 + digit(b) * 10 + digit(c), 3)
         }
-        [a @ b'1'..=b'9', b @ b'0'..=b'9', c @ b'0'..=b'9', d @ b'0'..=b'9', b'\r', b'\n', ..] => {
+        [a @ b'1'..=b'9', b @ b'0'..=b'9', c @ b'0'..=b'9', d @ b'0'..=b'9', b'\r']
+            if data.get(at + 6) == Some(&b'\n') =>
+        {
             (digit(a) * 1000 + digit(b) * 100 + digit(c) * 10 + digit(d), 4)
         }
         _ => return None,
@@ -71,7 +75,12 @@ pub(super) fn decode<T>(buffer: &mut BytesMut, out: &mut impl Extend<T>, convert
     let (bytes, mut first) = (buffer.split_to(layout.bytes).freeze(), 0);
     out.extend(layout.ends[..layout.requests].iter().map(|end| {
         let spans = &layout.spans[std::mem::replace(&mut first, usize::from(*end))..usize::from(*end)];
-        convert(spans.iter().map(|(begin, end)| bytes.slice(usize::from(*begin)..usize::from(*end))).collect())
+        let word = |(begin, end): &(u16, u16)| bytes.slice(usize::from(*begin)..usize::from(*end));
+        convert(match spans {
+            [name, key] => [word(name), word(key)].into(),
+            [name, key, value] => [word(name), word(key), word(value)].into(),
+            _ => spans.iter().map(word).collect(),
+        })
     }));
 }
 

@@ -228,7 +228,7 @@ pub(crate) fn budget(ctx: &mut Ctx<'_>) -> Outcome<Budget> {
 }
 
 /// Evicts keys if needed before a command that may write. Refuses a `denyoom` command if the shard stays full.
-#[inline]
+#[inline(always)]
 pub(crate) fn admit(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome<()> {
     if !cmd.spec.is_readonly() && is_full_after_eviction(ctx)? && cmd.spec.flags.has(Flag::DenyOom) {
         fail(ctx.oom_error(OUT_OF_MEMORY))

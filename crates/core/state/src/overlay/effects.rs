@@ -74,6 +74,7 @@ impl Effects {
     }
 
     /// Adds a key that has no effect here.
+    #[inline(always)]
     pub(super) fn insert(&mut self, hash: u64, key: Bytes, effect: Effect) {
         debug_assert!(self.get(&key).is_none(), "a key has one effect");
         self.leading.add(&key);
@@ -119,6 +120,7 @@ impl Effects {
     }
 
     /// The ordered index for an update, unless it is absent or no longer worth maintaining.
+    #[inline]
     fn order_in_use(&mut self) -> Option<&mut BTreeSet<Bytes>> {
         *self.unused.get_mut() += 1;
         if self.unused.get() > self.rows.len() {

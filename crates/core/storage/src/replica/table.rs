@@ -125,6 +125,7 @@ pub(crate) struct Slot<'a> {
 
 impl<'a> Slot<'a> {
     /// Its key.
+    #[inline(always)]
     pub(crate) fn probe(self) -> Probe<'a> {
         let bytes = match self.entry.key_bytes {
             LONG_KEY => &self.chunk.long_keys[self.entry.offset as usize][..],
@@ -245,7 +246,6 @@ impl Entries {
 }
 
 impl Keys for Entries {
-    #[inline(always)]
     fn key(&self, place: u32) -> &[u8] {
         self.slot(place).probe().bytes
     }
@@ -298,10 +298,15 @@ impl Table {
         self.find(probe).map(|place| self.entries.slot(place))
     }
 
+    #[inline(always)]
     fn find(&self, probe: Probe<'_>) -> Option<u32> {
         let half_hash = probe.hash as u32;
-        let is_it = |bucket: &Bucket| bucket.half_hash == half_hash && self.entries.key(bucket.place) == probe.bytes;
-        self.by_hash.find(doubled(half_hash), is_it).map(|bucket| bucket.place)
+        for bucket in self.by_hash.iter_hash(doubled(half_hash)) {
+            if bucket.half_hash == half_hash && self.entries.slot(bucket.place).probe().bytes == probe.bytes {
+                return Some(bucket.place);
+            }
+        }
+        None
     }
 
     /// Prefetches the entries of up to `PREFETCH_KEYS` keys by their hashes. Returns the hashes of those that are not here.
@@ -322,10 +327,16 @@ impl Table {
     }
 
     /// Sets the value of a key, or its tombstone.
+    #[inline]
     pub(crate) fn insert(&mut self, probe: Probe<'_>, value: Option<Incoming<'_>>) {
-        if let Some(place) = self.find(probe) {
-            return self.replace(place, value);
+        match self.find(probe) {
+            Some(place) => self.replace(place, value),
+            None => self.add(probe, value),
         }
+    }
+
+    #[inline(never)]
+    fn add(&mut self, probe: Probe<'_>, value: Option<Incoming<'_>>) {
         let value_capacity = if let Some(Incoming::Short(value)) = &value { value.len() as u8 } else { 0 };
         let place = self.entries.push(probe, value_capacity);
         let bucket = Bucket { place, half_hash: probe.hash as u32 };

@@ -131,7 +131,7 @@ impl ConnectionState {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     fn forward(&mut self, request: Box<Request>, cx: Context<'_>) -> Action {
         self.local_stats.keep_args_for_slow_log(&request.work, cx);
         if let Work::Blocking { command, .. } = &request.work {

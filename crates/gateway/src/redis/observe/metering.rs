@@ -30,7 +30,7 @@ impl LocalStats {
     }
 
     /// Offers a request to the sample of hot spots.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn sample_hot<'a>(
         &mut self,
         shard: ShardId,

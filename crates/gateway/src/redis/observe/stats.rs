@@ -219,7 +219,7 @@ impl LocalStats {
     }
 
     /// Records `n` calls that took `nanos` each.
-    #[inline]
+    #[inline(always)]
     pub(super) fn record_duration(&mut self, spec: &'static Spec, nanos: u64, n: u64) {
         self.entry(spec).nanos += nanos * n;
         match self.times.last_mut() {
@@ -246,15 +246,17 @@ impl LocalStats {
 
     #[inline(always)]
     fn entry(&mut self, spec: &'static Spec) -> &mut Calls {
-        let known = self.seen.iter().position(|(seen, _)| std::ptr::eq(*seen, spec));
-        let at = known.unwrap_or_else(|| self.add_entry(spec));
+        let is_first = self.seen.first().is_some_and(|(seen, _)| std::ptr::eq(*seen, spec));
+        let at = if is_first { 0 } else { self.find_entry(spec) };
         &mut self.seen[at].1
     }
 
     #[inline(never)]
-    fn add_entry(&mut self, spec: &'static Spec) -> usize {
-        self.seen.push((spec, Calls::default()));
-        self.seen.len() - 1
+    fn find_entry(&mut self, spec: &'static Spec) -> usize {
+        self.seen.iter().position(|(seen, _)| std::ptr::eq(*seen, spec)).unwrap_or_else(|| {
+            self.seen.push((spec, Calls::default()));
+            self.seen.len() - 1
+        })
     }
 
     /// Moves the counts into the node's counters. Durations go into the per-command histograms only if `tracks` is set.

@@ -68,7 +68,7 @@ impl<S: Shell> Connection<S> {
     }
 
     /// The same within a batch. Its requests are submitted together, so only a path to a replica that does not lead is checked again.
-    #[inline]
+    #[inline(always)]
     fn can_continue(&self) -> bool {
         !self.is_closing()
             && self.gathering.is_none()

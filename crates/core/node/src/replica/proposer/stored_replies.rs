@@ -33,6 +33,9 @@ const FENCE_RETENTION: Duration = Duration::from_secs(3_600);
 /// Acknowledged records that a sender keeps for reuse. Further ones are deleted.
 const SPARE_RECORDS_MAX: usize = 16;
 
+/// The replies to a pipeline of some dozen short writes.
+const BATCH_BYTES_EXPECTED: usize = 512;
+
 /// Puts (`Some`) and deletes of records.
 pub type Changes = Vec<(Bytes, Option<Bytes>)>;
 
@@ -202,6 +205,9 @@ impl StoredReplies {
         }
         let (unwritten, reply) = (&mut replies.unwritten, (size <= REPLY_BYTES_MAX).then_some(reply));
         self.unwritten_bytes += earlier.1.len() + reply.map_or(0, |_| size);
+        if unwritten.batch.is_empty() {
+            unwritten.batch.reserve(BATCH_BYTES_EXPECTED);
+        }
         unwritten.batch.extend_from_slice(&earlier.1);
         unwritten.highest = unwritten.highest.max(earlier.0);
         if is_wait {
@@ -255,10 +261,16 @@ impl Replies {
         while self.batches.front().is_some_and(|(highest, _)| *highest < self.acknowledged) {
             self.spare.extend(self.batches.pop_front().map(|(_, record)| record));
         }
-        self.spare.extend(forwarding.finished_waits.iter().filter_map(|sequence| self.waits.remove(sequence)));
+        for sequence in &forwarding.finished_waits {
+            self.spare.extend(self.waits.remove(sequence));
+        }
     }
 
+    #[inline]
     fn take_deferred(&mut self, client: u64) -> Option<(u64, Vec<u8>)> {
+        if self.deferred.is_empty() {
+            return None;
+        }
         let deferred = self.deferred.remove(&client)?;
         self.deferred_bytes -= deferred.1.len();
         Some(deferred)
