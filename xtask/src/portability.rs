@@ -15,7 +15,8 @@ const GLIBC_MAX: [u32; 2] = [2, 34];
 pub fn for_macos(check: &mut Command) -> &mut Command {
     // Compiling the dependencies' C would take Apple's SDK. Type checking reads no object file, so none is made.
     // It does require that Lua's archive exists.
-    check.env("TARGET_CC", "true").env("TARGET_AR", root().join("xtask/empty-archive.sh")).args(["--target", APPLE])
+    check.envs([("TARGET_CC", "true"), ("TARGET_CXX", "true")]);
+    check.env("TARGET_AR", root().join("xtask/empty-archive.sh")).args(["--target", APPLE])
 }
 
 /// All targets type-check for this machine with the oldest supported Rust.

@@ -60,11 +60,13 @@ const VARINT_BYTES_MAX: usize = 10;
 /// The bit of each byte that says that another byte follows.
 const CONTINUES: u64 = 0x8080_8080_8080_8080;
 
-/// Encodes the first eight bytes at once: IDs and times have that many.
 fn put_long_varint(out: &mut Vec<u8>, v: u64) {
-    if v < 0x4000 {
-        return out.extend_from_slice(&[v as u8 | 0x80, (v >> 7) as u8]);
-    }
+    if v < 0x4000 { out.extend_from_slice(&[v as u8 | 0x80, (v >> 7) as u8]) } else { put_wide_varint(out, v) }
+}
+
+/// Encodes the first eight bytes at once: IDs and times have that many.
+#[inline(never)]
+fn put_wide_varint(out: &mut Vec<u8>, v: u64) {
     let halves = v & 0x0fff_ffff | (v & 0x00ff_ffff_f000_0000) << 4;
     let quarters = halves & 0x0000_3fff_0000_3fff | (halves & 0x0fff_c000_0fff_c000) << 2;
     let septets = quarters & 0x007f_007f_007f_007f | (quarters & 0x3f80_3f80_3f80_3f80) << 1;
@@ -92,6 +94,7 @@ pub fn peek_varint(bytes: &[u8]) -> Result<(u64, usize), DecodeError> {
     }
 }
 
+#[inline(never)]
 fn peek_long_varint(bytes: &[u8]) -> Result<(u64, usize), DecodeError> {
     let (mut v, mut first) = (0, 0);
     if let Some(word) = bytes.first_chunk().map(|word| u64::from_le_bytes(*word)) {

@@ -30,7 +30,8 @@ struct Entry<M> {
     options: M,
     state: State,
     /// Commands to run when the reply is emitted.
-    deferred: Option<Vec<DeferredCommand>>,
+    #[expect(clippy::box_collection, reason = "an entry above 128 bytes is moved by calls of `memcpy`")]
+    deferred: Option<Box<Vec<DeferredCommand>>>,
     /// Counts towards `Pipeline::reads` until the reply is emitted.
     read: bool,
 }
@@ -209,13 +210,18 @@ impl<M> Pipeline<M> {
     /// Queues a complete reply behind earlier ones.
     pub fn ready(&mut self, reply: Reply, deferred: Option<Vec<DeferredCommand>>, options: M) {
         self.ready_bytes += reply.size_bytes();
-        self.entries.push_back(Entry { options, state: State::Ready(reply), deferred, read: false });
+        self.entries.push_back(Entry {
+            options,
+            state: State::Ready(reply),
+            deferred: deferred.map(Box::new),
+            read: false,
+        });
     }
 
     /// Attaches deferred commands to the latest command. They run when its reply is emitted.
     pub fn attach_deferred(&mut self, deferred: Vec<DeferredCommand>) {
         if let Some(latest) = self.entries.back_mut() {
-            latest.deferred = Some(deferred);
+            latest.deferred = Some(Box::new(deferred));
         }
     }
 
@@ -492,7 +498,7 @@ impl<M> Pipeline<M> {
         match entry.state {
             State::Ready(reply) => {
                 self.ready_bytes -= reply.size_bytes();
-                Some((reply, entry.deferred, entry.options))
+                Some((reply, entry.deferred.map(|commands| *commands), entry.options))
             }
             State::Single { .. } | State::Long | State::FannedOut(_) => None,
         }

@@ -67,7 +67,7 @@ impl World {
             let layout = map.namespaces.get(&shard.namespace).map_or(cluster::Layout::System, |n| n.layout);
             (ShardId(*id), Arc::new(ShardHandle::new(ShardId(*id), shard.namespace, layout, 0, None, BEGIN)))
         };
-        let handles = map.shards.iter().map(handle).collect();
+        let handles: stdx::ShardMap<_> = map.shards.iter().map(handle).collect();
         World { gateway, table: Arc::new(RouteTable::new(map, handles)) }
     }
 

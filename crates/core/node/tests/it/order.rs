@@ -48,7 +48,7 @@ impl Bench {
             let handle = ShardHandle::new(ShardId(*id), shard.namespace, layout, 0, None, now);
             (ShardId(*id), Arc::new(handle))
         };
-        let handles = map.shards.iter().map(handle).collect();
+        let handles: stdx::ShardMap<_> = map.shards.iter().map(handle).collect();
         let shared = Arc::new(Shared::new(NodeId(1), RouteTable::new(map.clone(), handles)));
         let mut dispatcher = Dispatcher::new(shared.clone(), Duration::from_secs(2), 100);
         let mut out = Vec::new();

@@ -48,6 +48,7 @@ mod label;
 mod message;
 mod raft;
 mod reply;
+mod successor;
 #[cfg(test)]
 mod tests;
 mod wire;

@@ -48,7 +48,6 @@ impl Wire for Request {
     #[inline(always)]
     fn read(r: &mut Reader) -> Result<Request, DecodeError> {
         let (shard, session) = (ShardId::read(r)?, SessionId::read(r)?);
-        let without_acl = if session.client == 0 { Principal::Node } else { Principal::Client };
         Ok(Request {
             shard,
             session,
@@ -57,7 +56,7 @@ impl Wire for Request {
             timeout_ms: u32::read(r)?,
             freshness: Freshness::read(r)?,
             principal: match r.u8()? {
-                PLAIN => without_acl,
+                PLAIN => plain_principal(session),
                 SCRIPT_USER => Principal::User(Wire::read(r)?),
                 AUDITED => Principal::Audited(Wire::read(r)?),
                 _ => return Err(DecodeError::Malformed("principal of a request")),
@@ -67,6 +66,11 @@ impl Wire for Request {
             forwarding: if r.remaining() > 0 { Some(Box::new(Forwarding::read(r)?)) } else { None },
         })
     }
+}
+
+/// The principal of a request that is sent without one.
+pub(super) fn plain_principal(session: SessionId) -> Principal {
+    if session.client == 0 { Principal::Node } else { Principal::Client }
 }
 
 /// Needs `Feature::ExactlyOnce`.
@@ -206,18 +210,22 @@ impl Wire for Command {
     }
 
     fn read(r: &mut Reader) -> Result<Command, DecodeError> {
-        let count = take_count(r)?;
-        if count > MAX_ARGUMENTS {
-            return Err(DecodeError::Malformed("command has too many words"));
-        }
-        // An iterator of a known length fills the list with one allocation.
-        let mut read = Ok(());
-        let args: Args = match count {
-            2 => [r.bytes()?, r.bytes()?].into(),
-            3 => [r.bytes()?, r.bytes()?, r.bytes()?].into(),
-            _ => (0..count).map(|_| r.bytes().map_err(|error| read = Err(error)).unwrap_or_default()).collect(),
-        };
-        read?;
-        Command::checked(args).map_err(|_| DecodeError::Malformed("command that this node does not serve"))
+        Command::checked(read_args(r)?).map_err(|_| DecodeError::Malformed("command that this node does not serve"))
     }
+}
+
+#[inline(always)]
+pub(super) fn read_args(r: &mut Reader) -> Result<Args, DecodeError> {
+    let count = take_count(r)?;
+    if count > MAX_ARGUMENTS {
+        return Err(DecodeError::Malformed("command has too many words"));
+    }
+    // An iterator of a known length fills the list with one allocation.
+    let mut read = Ok(());
+    let args: Args = match count {
+        2 => [r.bytes()?, r.bytes()?].into(),
+        3 => [r.bytes()?, r.bytes()?, r.bytes()?].into(),
+        _ => (0..count).map(|_| r.bytes().map_err(|error| read = Err(error)).unwrap_or_default()).collect(),
+    };
+    read.map(|()| args)
 }

@@ -384,6 +384,7 @@ impl Shared {
         self.limited_bytes() >= self.flush_bytes.saturating_mul(2)
     }
 
+    #[inline(always)]
     pub(super) fn probe<'k>(&self, key: &'k [u8]) -> Probe<'k> {
         Probe::new(key, self.hash_seed)
     }

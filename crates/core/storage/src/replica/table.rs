@@ -44,6 +44,7 @@ pub(crate) struct Probe<'a> {
 
 impl<'a> Probe<'a> {
     /// The key `bytes`; `seed` is the same for all lookups of a store.
+    #[inline(always)]
     pub(crate) fn new(bytes: &'a [u8], seed: u64) -> Probe<'a> {
         Probe { hash: xxh3_64_with_seed(bytes, seed), bytes }
     }
@@ -225,7 +226,22 @@ impl Entries {
         place
     }
 
+    /// Replaces a value beside its key by one that fits there too, and returns whether that is the case.
     #[inline(always)]
+    fn overwrite_beside(&mut self, place: u32, value: Option<&Incoming<'_>>) -> bool {
+        let Chunk { entries, bytes, .. } = &mut self.chunks[place as usize / CHUNK_ENTRIES];
+        let entry = &mut entries[place as usize % CHUNK_ENTRIES];
+        let (key_end, capacity) = (entry.key_end(), usize::from(entry.value_capacity));
+        match (&mut entry.value, value) {
+            (Value::Beside(length), Some(Incoming::Short(value))) if value.len() <= capacity => {
+                *length = value.len() as u8;
+                bytes[key_end..key_end + value.len()].copy_from_slice(value);
+                true
+            }
+            _ => false,
+        }
+    }
+
     fn set(&mut self, place: u32, value: Option<Incoming<'_>>) {
         let Chunk { entries, bytes, .. } = &mut self.chunks[place as usize / CHUNK_ENTRIES];
         let entry = &mut entries[place as usize % CHUNK_ENTRIES];
@@ -301,12 +317,16 @@ impl Table {
     #[inline(always)]
     fn find(&self, probe: Probe<'_>) -> Option<u32> {
         let half_hash = probe.hash as u32;
-        for bucket in self.by_hash.iter_hash(doubled(half_hash)) {
-            if bucket.half_hash == half_hash && self.entries.slot(bucket.place).probe().bytes == probe.bytes {
-                return Some(bucket.place);
-            }
-        }
-        None
+        // Two keys rarely share half a hash, so the search itself compares no keys.
+        let place = self.by_hash.find(doubled(half_hash), |bucket| bucket.half_hash == half_hash)?.place;
+        if self.entries.slot(place).probe().bytes == probe.bytes { Some(place) } else { self.find_among_equals(probe) }
+    }
+
+    #[cold]
+    fn find_among_equals(&self, probe: Probe<'_>) -> Option<u32> {
+        let half_hash = probe.hash as u32;
+        let is_it = |bucket: &Bucket| bucket.half_hash == half_hash && self.entries.key(bucket.place) == probe.bytes;
+        self.by_hash.find(doubled(half_hash), is_it).map(|bucket| bucket.place)
     }
 
     /// Prefetches the entries of up to `PREFETCH_KEYS` keys by their hashes. Returns the hashes of those that are not here.
@@ -330,6 +350,7 @@ impl Table {
     #[inline]
     pub(crate) fn insert(&mut self, probe: Probe<'_>, value: Option<Incoming<'_>>) {
         match self.find(probe) {
+            Some(place) if self.entries.overwrite_beside(place, value.as_ref()) => {}
             Some(place) => self.replace(place, value),
             None => self.add(probe, value),
         }
@@ -348,7 +369,7 @@ impl Table {
         self.entries.set(place, value);
     }
 
-    #[inline(always)]
+    #[inline(never)]
     fn replace(&mut self, place: u32, value: Option<Incoming<'_>>) {
         if let Some(orders) = self.order.get_mut()
             && self.entries.has_value(place) != value.is_some()
@@ -427,6 +448,17 @@ mod tests {
 
     fn get(table: &Table, key: &[u8]) -> Option<Bytes> {
         table.get(Probe::new(key, 7)).expect("the key is there").to_bytes()
+    }
+
+    #[test]
+    fn keys_with_one_hash_keep_their_own_values() {
+        let (mut table, keys) = (Table::default(), [b"a", b"b", b"c"]);
+        let probe = |key| Probe { hash: 7, bytes: key };
+        for key in keys.iter().chain(&keys) {
+            table.insert(probe(&key[..]), Some(Incoming::Short(&key[..])));
+        }
+        keys.iter().for_each(|key| assert_eq!(table.get(probe(&key[..])).and_then(Slot::value), Some(&key[..])));
+        assert!(table.get(probe(b"d")).is_none());
     }
 
     #[test]

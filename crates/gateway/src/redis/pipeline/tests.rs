@@ -47,7 +47,7 @@ fn a_leader_change_makes_the_other_path_stale() {
     let (shard, table) = (ShardId(1), table());
     for (path, led_here) in [(RequestPath::Local(0), true), (RequestPath::Dispatched, false)] {
         let mut p = Pipeline::<()>::default();
-        p.sent(shard, path);
+        p.sent(shard, path, false);
         for leader in [None, Some(HERE), Some(NodeId(2))] {
             table.shards[&shard].set_leader(leader, 1, Mono(0));
             let strands = (leader == Some(HERE)) != led_here;
