@@ -8,6 +8,7 @@
 //! | `Critical` | nothing | lose any client |
 //!
 //! Slow readers that queue for memory would each hold it for a second or more. So once a request is overdue, 100 ms count for replies too.
+//! Above its budget, a node runs large work one piece at a time, so one unread reply may block all of it.
 //!
 //! The largest go first. Time is counted in sweeps, so that a pause of the node is not held against its clients.
 
@@ -106,11 +107,18 @@ pub(super) fn take_victims<T>(samples: &mut Vec<(Sample, T)>, limit: usize, pres
 }
 
 /// Removes the clients with large replies that have stalled briefly, if several of them hold over half of the `limit` for requests.
-pub(super) fn take_slow_readers<T>(samples: &mut Vec<(Sample, T)>, limit: usize) -> Vec<(Sample, T)> {
+/// While the resident size is high, a single one is removed too, once its time to recover is over.
+pub(super) fn take_slow_readers<T>(
+    samples: &mut Vec<(Sample, T)>,
+    limit: usize,
+    pressure: Pressure,
+) -> Vec<(Sample, T)> {
     let is_slow = |sample: &Sample| sample.reply_bytes >= LARGE_BYTES && sample.stall.sweeps >= BRIEF_SWEEPS;
     let held = || samples.iter().filter(|(sample, _)| is_slow(sample)).map(|(sample, _)| sample.reply_bytes);
     let are_in_the_way = held().count() > 1 && held().sum::<usize>() > limit / 2;
-    samples.extract_if(.., |(sample, _)| are_in_the_way && is_slow(sample)).collect()
+    let is_resident_high = matches!(pressure, Pressure::High | Pressure::Critical);
+    let blocks_alone = |sample: &Sample| is_resident_high && sample.stall.sweeps >= SINGLE_LAGGARD_SWEEPS;
+    samples.extract_if(.., |(sample, _)| is_slow(sample) && (are_in_the_way || blocks_alone(sample))).collect()
 }
 
 #[cfg(test)]
@@ -154,11 +162,22 @@ mod tests {
         assert_eq!(victims(Pressure::Critical, &clients), [2, 0]);
     }
 
+    /// The evicted when a request is overdue.
+    fn slow_readers(pressure: Pressure, clients: &[(usize, usize, u32)]) -> Vec<usize> {
+        take_slow_readers(&mut samples(clients), 80 << 20, pressure).into_iter().map(|(_, client)| client).collect()
+    }
+
+    #[test]
+    fn one_unread_reply_cannot_block_a_node_that_is_above_its_budget() {
+        let clients = [(9, 0, 250), (9, 0, 249), (0, 1, 900)];
+        assert!(victims(Pressure::High, &clients[..1]).is_empty());
+        assert_eq!(slow_readers(Pressure::High, &clients), [0]);
+        assert!(slow_readers(Pressure::Requests, &clients).is_empty());
+    }
+
     #[test]
     fn an_overdue_request_costs_only_the_readers_in_its_way() {
-        let victims = |clients: &[_]| -> Vec<usize> {
-            take_slow_readers(&mut samples(clients), 80 << 20).into_iter().map(|(_, client)| client).collect()
-        };
+        let victims = |clients: &[_]| slow_readers(Pressure::Requests, clients);
         assert_eq!(victims(&[(30, 0, 5), (30, 0, 4), (0, 30, 9), (11, 0, 5)]), [0, 3]);
         assert!(victims(&[(30, 0, 5), (10, 0, 5), (60, 0, 0)]).is_empty());
         assert!(victims(&[(500, 0, 9)]).is_empty());

@@ -126,9 +126,10 @@ impl Backlogs {
         };
         let mut samples: Vec<_> = listed.into_iter().filter_map(measure).collect();
         if !samples.is_empty() {
-            let mut victims = eviction::take_victims(&mut samples, self.streams.limit(), pressure());
+            let pressure = pressure();
+            let mut victims = eviction::take_victims(&mut samples, self.streams.limit(), pressure);
             if is_overdue {
-                victims.extend(eviction::take_slow_readers(&mut samples, self.requests.limit()));
+                victims.extend(eviction::take_slow_readers(&mut samples, self.requests.limit(), pressure));
             }
             for (sample, backlog) in victims {
                 backlog.evict(sample.bytes());
