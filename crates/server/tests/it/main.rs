@@ -14,6 +14,7 @@ mod etcd_cluster;
 mod joining;
 mod levels;
 mod links;
+mod memory_waits;
 mod metrics;
 mod one_node;
 mod peers;

@@ -84,7 +84,9 @@ impl<S: Shell> Connection<S> {
                 self.admission = Admission::reserved(self.shell.now());
             }
             Admission::Small => {
-                self.effects.push(Effect::AwaitMemory(Some(own)));
+                // The bytes just received count as its own too, or the request would wait for itself.
+                self.account();
+                self.effects.push(Effect::AwaitMemory(Some(self.memory.bytes())));
                 self.admission = Admission::Waiting;
             }
             // A request of many words grows beyond its reservation.
