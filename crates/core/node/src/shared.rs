@@ -507,7 +507,7 @@ impl ShardHandle {
         }
     }
 
-    /// Last applied index here, for status.
+    /// Last applied index here.
     #[inline]
     #[must_use]
     pub fn applied(&self) -> u64 {
