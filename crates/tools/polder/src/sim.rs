@@ -180,6 +180,8 @@ fn explain_failure(seed: u64, outcome: Outcome, args: &SimArgs) {
     if let Some(shrunk) = shrink(plan(seed, args), outcome) {
         say!(args, "after {} runs:\n{}", shrunk.runs, Story { plan: &shrunk.plan, outcome: &shrunk.outcome });
     }
+    // The history may be longer than a screen, or than the end of a log.
+    say!(args, "failed: polder sim{layer} --seed {seed}");
 }
 
 /// How fast a cluster without faults is simulated, under a steady load. To miss the goal is no failure: the machine decides that, too.
