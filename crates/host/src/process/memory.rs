@@ -52,7 +52,7 @@ pub struct Memory {
     queue: tokio::sync::Mutex<()>,
     /// The same for requests, which also wait for the engine, and must not hold up reads meanwhile.
     request_queue: tokio::sync::Mutex<()>,
-    /// What waiting requests have received. No waiter waits for these bytes, because only admission frees them.
+    /// What waiting requests have received. No work waits or is refused for these bytes, because only admission frees them.
     waiting: Arc<MemoryBudget>,
     /// Each overdue waiter holds a clone.
     overdue: Arc<()>,
@@ -90,10 +90,15 @@ impl Memory {
         // Also before the first look: the waiter before this one has yet to reserve.
         loop {
             tokio::time::sleep(WAIT_POLL).await;
-            if !self.budget.is_exhausted_without(own + self.waiting.used()) {
+            if !self.is_exhausted_without(own) {
                 return;
             }
         }
+    }
+
+    /// Whether other work that is under way leaves no room.
+    fn is_exhausted_without(&self, own: usize) -> bool {
+        self.budget.is_exhausted_without(own + self.waiting.used())
     }
 
     /// Whether large work that cannot wait has to be refused, for a caller that holds `own` bytes.
@@ -103,7 +108,7 @@ impl Memory {
 
     /// The same for a large reply. Unread replies count against it, because it may become one of them.
     pub fn must_refuse_reply(&self, own: usize) -> bool {
-        self.budget.is_overdrawn_without(own) || (self.is_critical() && self.budget.is_exhausted_without(own))
+        self.budget.is_overdrawn_without(own) || (self.is_critical() && self.is_exhausted_without(own))
     }
 
     /// Whether a reply that cannot wait any longer may exceed the share for requests, without getting other work refused.

@@ -13,6 +13,8 @@ use stdx::Mono;
 /// How long memory stays reserved for the rest of an admitted word. After that only the bytes received count, so a slow sender
 /// delays no other client.
 const RESERVATION_TIME: Duration = Duration::from_secs(2);
+/// The reservation ends sooner if less than `LARGE_BYTES` arrive in this time.
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
 
 /// How far the request that is being received has come.
 #[derive(Clone, Copy)]
@@ -21,8 +23,17 @@ pub(super) enum Admission {
     Small,
     /// It is in the wait queue for memory.
     Waiting,
-    /// It is being read. Until this time, memory is reserved for the rest of its current word.
-    Admitted(Option<Mono>),
+    /// It is being read, at first with memory reserved for the rest of its current word.
+    Admitted(Option<Reserved>),
+}
+
+/// The terms on which memory stays reserved.
+#[derive(Clone, Copy)]
+pub(super) struct Reserved {
+    until: Mono,
+    review_at: Mono,
+    /// All bytes that the connection had received at the last review.
+    received: u64,
 }
 
 impl Admission {
@@ -37,18 +48,19 @@ impl Admission {
         matches!(self, Admission::Waiting)
     }
 
-    /// When that reservation ends.
+    /// When that reservation is reviewed next.
     #[inline]
     pub(super) fn deadline(&self) -> Option<Mono> {
-        if let Admission::Admitted(until) = self { *until } else { None }
+        if let Admission::Admitted(Some(reserved)) = self { Some(reserved.review_at) } else { None }
     }
 
-    pub(super) fn end_reservation(&mut self) {
-        *self = Admission::Admitted(None);
-    }
-
-    fn reserved(now: Mono) -> Admission {
-        Admission::Admitted(Some(now + RESERVATION_TIME))
+    /// Ends the reservation if its time is over or the sender has stalled. The connection has `received` so many bytes in all.
+    pub(super) fn review(&mut self, received: u64, now: Mono) {
+        if let Admission::Admitted(reserved) = self {
+            let lasts = |before: &Reserved| now < before.until && received - before.received >= LARGE_BYTES as u64;
+            let renew = |before| Reserved { review_at: now + PROGRESS_INTERVAL, received, ..before };
+            *reserved = reserved.filter(lasts).map(renew);
+        }
     }
 }
 
@@ -72,16 +84,14 @@ impl<S: Shell> Connection<S> {
                     self.effects.push(Effect::AwaitMemory(None));
                 }
             }
-            Admission::Small if !self.shell.lacks_memory(Demand::NewRequest, own) => {
-                self.admission = Admission::reserved(self.shell.now())
-            }
+            Admission::Small if !self.shell.lacks_memory(Demand::NewRequest, own) => self.reserve_request(),
             // Transactions that hold memory would wait for each other.
             Admission::Small if self.state.queued_bytes() >= LARGE_BYTES => {
                 if self.memory.budget().refuses_without(own) {
                     self.refuse_request();
                     return true;
                 }
-                self.admission = Admission::reserved(self.shell.now());
+                self.reserve_request();
             }
             Admission::Small => {
                 // The bytes just received count as its own too, or the request would wait for itself.
@@ -107,10 +117,18 @@ impl<S: Shell> Connection<S> {
 
     pub(super) fn end_memory_wait(&mut self, is_granted: bool) {
         if is_granted {
-            self.admission = Admission::reserved(self.shell.now());
+            self.reserve_request();
         } else {
             self.refuse_request();
         }
+    }
+
+    /// Admits the request, and reserves at once for its current word, which would otherwise count as unforeseen growth.
+    fn reserve_request(&mut self) {
+        let (now, received) = (self.shell.now(), self.activity.received);
+        let reserved = Reserved { until: now + RESERVATION_TIME, review_at: now + PROGRESS_INTERVAL, received };
+        self.admission = Admission::Admitted(Some(reserved));
+        self.account();
     }
 
     /// Answers the request that is being received with `BUSY`.
