@@ -137,8 +137,15 @@ pub enum ConsensusInput {
     },
     /// The write set of this ticket is durable.
     Persisted(u64),
-    /// The engine holds a shard durably up to this index, so the log may be truncated there.
-    Flushed(ShardId, u64),
+    /// The state side has applied a shard up to `applied`, and has `flushed` durably in the engine.
+    Applied {
+        /// The shard.
+        shard: ShardId,
+        /// Last applied index.
+        applied: u64,
+        /// Last index and term the engine holds durably: the log may be truncated up to here.
+        flushed: (u64, u64),
+    },
     /// The state side requests a leadership confirmation (ReadIndex) for the reads that have arrived so far.
     Barrier {
         /// The shard.
@@ -203,10 +210,10 @@ pub enum ConsensusInput {
 }
 
 impl ConsensusInput {
-    /// Whether delivery may wait for the next input. `Flushed` only frees log space, and no request waits for that.
+    /// Whether delivery may wait for the next input. `Applied` only frees memory and log space, and no request waits for that.
     #[must_use]
     pub fn can_wait(&self) -> bool {
-        matches!(self, ConsensusInput::Flushed(..))
+        matches!(self, ConsensusInput::Applied { .. })
     }
 }
 

@@ -507,7 +507,7 @@ impl ShardHandle {
         }
     }
 
-    /// Last applied index here.
+    /// Last applied index here, for status.
     #[inline]
     #[must_use]
     pub fn applied(&self) -> u64 {

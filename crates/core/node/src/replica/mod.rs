@@ -67,7 +67,7 @@ pub use system::SystemProposer;
 pub use time_slice::Execution;
 pub use wait_reason::WaitReason;
 
-use crate::io::{StateOutput, Task};
+use crate::io::{ConsensusInput, StateOutput, Task};
 use crate::milestone::Stamper;
 use crate::shared::ShardHandle;
 use crate::space::Claim;
@@ -103,8 +103,8 @@ pub struct ReplicaMachine<R> {
     tails: Tails<R>,
     /// Committed entries that delete ranges, and would wait for the disk.
     deferred_entries: Vec<Entry>,
-    /// The flushed index last reported to the consensus side.
-    reported_flush: Option<u64>,
+    /// The applied and flushed positions last reported to the consensus side; `None` forces a report.
+    reported: Option<(u64, u64, u64)>,
     config: LeaderConfig,
 }
 
@@ -130,7 +130,7 @@ impl<R: Clone> ReplicaMachine<R> {
             check: Check::default(),
             tails: Tails::default(),
             deferred_entries: Vec::new(),
-            reported_flush: None,
+            reported: None,
         }
     }
 
@@ -144,10 +144,19 @@ impl<R: Clone> ReplicaMachine<R> {
         self.role.leader().is_some_and(Leader::has_begun)
     }
 
-    /// The flushed index, if it has changed since the last call.
-    pub fn take_flushed(&mut self) -> Option<u64> {
-        let flushed = Some(self.state.store.flushed_index());
-        flushed.filter(|_| std::mem::replace(&mut self.reported_flush, flushed) != flushed)
+    /// The applied and flushed positions, if they have changed since the last call.
+    pub fn progress(&mut self) -> Option<ConsensusInput> {
+        let (applied, flushed) = (self.state.applied.index, self.state.store.flushed());
+        let progress = (applied, flushed.index, flushed.term);
+        if self.reported.replace(progress) == Some(progress) {
+            return None;
+        }
+        Some(ConsensusInput::Applied { shard: self.state.handle.id, applied, flushed: (flushed.index, flushed.term) })
+    }
+
+    /// Makes the next `progress` report even unchanged positions.
+    pub fn repeat_progress(&mut self) {
+        self.reported = None;
     }
 
     /// The number of unanswered tasks and proposals.

@@ -89,8 +89,7 @@ struct Slot<D: Disk> {
     applied: u64,
     /// The last index given to the state side as committed.
     handed_out: u64,
-    /// The last index that the engine holds durably.
-    flushed: u64,
+    flushed: (u64, u64),
     /// A purge waits for `start` to reach this.
     purge_mark: u64,
     archive_lag: ArchiveLag,
@@ -220,7 +219,7 @@ impl<D: Disk + Clone> ConsensusSide<D> {
             start: start.0,
             applied,
             handed_out: applied,
-            flushed: start.0,
+            flushed: start,
             purge_mark: 0,
             archive_lag: ArchiveLag::default(),
             active_at: now,
@@ -261,7 +260,7 @@ impl<D: Disk + Clone> ConsensusSide<D> {
                 self.propose(shard, Proposals { epoch, sequence, term, entries, claim }, now, out);
             }
             ConsensusInput::Persisted(ticket) => self.persisted(ticket, now),
-            ConsensusInput::Flushed(shard, index) => self.flushed(shard, index),
+            ConsensusInput::Applied { shard, applied, flushed } => self.applied(shard, applied, flushed),
             ConsensusInput::Barrier { shard, token } => self.barrier(shard, token, now, out),
             ConsensusInput::SnapshotTaken { shard, to, meta } => {
                 self.snapshot_taken(shard, to, meta.map(|meta| *meta), now)
@@ -310,7 +309,6 @@ impl<D: Disk + Clone> ConsensusSide<D> {
         let touched = self.touched.take();
         for &shard in &touched {
             let Some(slot) = self.slots.get_mut(&shard) else { continue };
-            slot.follow_applied();
             while slot.group.ready(now, &mut self.ready) {
                 slot.take(self.node, &mut self.ready, &mut set, &mut numbers, now, out);
             }
@@ -369,9 +367,16 @@ impl<D: Disk + Clone> ConsensusSide<D> {
         }
     }
 
-    fn flushed(&mut self, shard: ShardId, index: u64) {
-        if let Some(slot) = self.slots.get_mut(&shard) {
-            slot.flushed = index;
+    fn applied(&mut self, shard: ShardId, applied: u64, flushed: (u64, u64)) {
+        // A report for a joining group refers to the state that it has lost.
+        if let Some(slot) = self.slots.get_mut(&shard).filter(|slot| !slot.group.is_joining()) {
+            // An installed snapshot may have moved the state past the last entry that Raft has handed out.
+            let applied = applied.min(slot.handed_out);
+            if applied > slot.applied {
+                slot.applied = applied;
+                slot.group.applied(applied);
+            }
+            slot.flushed = slot.flushed.max(flushed);
             self.touched.insert(shard);
         }
     }

@@ -52,8 +52,9 @@ fn damage_of_the_engine_does_not_cost_the_only_log() {
                         writer.append(&set).and_then(|()| writer.sync()).unwrap();
                         queue.push_back(ConsensusInput::Persisted(ticket));
                     }
-                    ConsensusOutput::State(StateEvent::Committed(_, entries)) => {
-                        handle.set_applied(entries.last().unwrap().index);
+                    ConsensusOutput::State(StateEvent::Committed(shard, entries)) => {
+                        let applied = entries.last().unwrap().index;
+                        queue.push_back(ConsensusInput::Applied { shard, applied, flushed: (1, 1) });
                     }
                     _ => {}
                 }

@@ -28,17 +28,9 @@ struct Process {
     side: ConsensusSide<MemDisk>,
     writer: LogWriter<MemDisk>,
     log: LogReader<MemDisk>,
-    /// In the order of their shards.
-    handles: Vec<Arc<ShardHandle>>,
+    handle: Arc<ShardHandle>,
     /// Index and term of what the busy shard has applied, and flushed at once.
     applied: (u64, u64),
-}
-
-impl Process {
-    /// The handle of the busy shard.
-    fn busy(&self) -> &ShardHandle {
-        &self.handles[SHARD.0 as usize]
-    }
 }
 
 struct Nodes {
@@ -119,11 +111,11 @@ impl Nodes {
             }
             ConsensusOutput::State(StateEvent::Committed(shard, entries)) => {
                 let last = entries.last()?;
+                let (applied, flushed) = (last.index, (last.index, last.term));
                 if shard == SHARD {
-                    self.all[at].applied = (last.index, last.term);
+                    self.all[at].applied = flushed;
                 }
-                self.all[at].handles[shard.0 as usize].set_applied(last.index);
-                Some((at, ConsensusInput::Flushed(shard, last.index)))
+                Some((at, ConsensusInput::Applied { shard, applied, flushed }))
             }
             ConsensusOutput::State(StateEvent::SnapshotWanted(shard, to)) => {
                 assert_eq!(shard, SHARD, "the others have nothing to catch up with");
@@ -142,7 +134,7 @@ impl Nodes {
     fn write(&mut self, entries: usize) {
         for _ in 0..entries {
             self.sequence += 1;
-            let (sequence, term) = (self.sequence, self.all[self.leader].busy().term());
+            let (sequence, term) = (self.sequence, self.all[self.leader].handle.term());
             let entries = vec![vec![0; ENTRY_BYTES].into()];
             let input = ConsensusInput::Propose {
                 shard: SHARD,
@@ -202,7 +194,7 @@ fn process(id: NodeId, kept_bytes: u64, rng: &mut Rng, now: Mono) -> Process {
     writer.append(&WriteSet { records }).and_then(|()| writer.sync()).unwrap();
     let founder = |shard| replica(ShardId(shard), Restored::initial_member(members()), now);
     let replicas: Vec<ReplicaBoot> = (0..SHARDS).map(founder).collect();
-    let handles = replicas.iter().map(|replica| replica.handle.clone()).collect();
+    let handle = replicas[SHARD.0 as usize].handle.clone();
     let config = ConsensusConfig {
         raft: Config::new(id),
         hibernate_after: Duration::from_secs(3600),
@@ -210,7 +202,7 @@ fn process(id: NodeId, kept_bytes: u64, rng: &mut Rng, now: Mono) -> Process {
         balance_interval: Duration::ZERO,
     };
     let side = ConsensusSide::new(id, config, log.clone(), replicas, rng, now).unwrap();
-    Process { side, writer, log, handles, applied: (1, 1) }
+    Process { side, writer, log, handle, applied: (1, 1) }
 }
 
 /// Otherwise it would need another snapshot at once, and a shard that is large and busy would send them for ever.
@@ -225,7 +217,7 @@ fn what_is_written_while_a_snapshot_travels_is_there_when_it_is_installed() {
 
     nodes.install();
     assert_eq!(nodes.announced.len(), 1, "one snapshot was enough");
-    let committed = |at: usize| nodes.all[at].busy().committed();
+    let committed = |at: usize| nodes.all[at].handle.committed();
     assert_eq!(committed(nodes.behind), committed(nodes.leader));
     assert!(nodes.all[nodes.leader].log.bytes(SHARD) <= KEPT_BYTES, "nobody needs it any more");
 }
@@ -356,7 +348,7 @@ fn a_follower_retains_at_most_its_share() {
 fn a_heartbeat_without_a_replicated_index_retains_nothing() {
     let (mut nodes, follower) = with_an_absent_member();
     let [from, to] = [nodes.leader, follower].map(|at| NodeId(at as u64 + 1));
-    let heartbeat = Message::new(MessageKind::Heartbeat, from, to, nodes.all[follower].busy().term());
+    let heartbeat = Message::new(MessageKind::Heartbeat, from, to, nodes.all[follower].handle.term());
     nodes.tell(follower, ConsensusInput::Raft(SHARD, heartbeat.into()));
     assert!(nodes.all[follower].log.start(SHARD).index > 300);
 }

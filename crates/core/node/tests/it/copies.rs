@@ -106,7 +106,7 @@ impl World {
         for output in out {
             match output {
                 StateOutput::Reply(WRITER, _) | StateOutput::Released(_) => {}
-                StateOutput::Consensus(ConsensusInput::Flushed(..)) => {}
+                StateOutput::Consensus(ConsensusInput::Applied { .. }) => {}
                 StateOutput::Reply(to, answer) => self.answers.push_back((to, answer)),
                 StateOutput::Changed(changes) => self.changes.push_back(changes),
                 StateOutput::Consensus(ConsensusInput::Propose { sequence, entries, term, .. }) => {

@@ -101,7 +101,7 @@ impl Bench {
                     self.long_reads.push(*read);
                 }
                 StateOutput::Consensus(ConsensusInput::Barrier { .. }) => self.barriers += 1,
-                StateOutput::Consensus(ConsensusInput::Flushed(..)) => {}
+                StateOutput::Consensus(ConsensusInput::Applied { .. }) => {}
                 other => panic!("{other:?}"),
             }
         }

@@ -150,9 +150,9 @@ impl Process {
                 self.writer.append(&set).and_then(|()| self.writer.sync()).unwrap();
                 Some((at, ConsensusInput::Persisted(ticket)))
             }
-            ConsensusOutput::State(StateEvent::Committed(_, entries)) => {
-                self.handle.set_applied(entries.last()?.index);
-                None
+            ConsensusOutput::State(StateEvent::Committed(shard, entries)) => {
+                let applied = entries.last()?.index;
+                Some((at, ConsensusInput::Applied { shard, applied, flushed: (0, 0) }))
             }
             ConsensusOutput::AdminCommand(order) => panic!("nothing moves: {order:?}"),
             ConsensusOutput::Failed(why) => panic!("{why}"),

@@ -203,12 +203,6 @@ impl Replica {
         self.state.read_recursive().flushed.clone()
     }
 
-    /// The index of that position.
-    #[must_use]
-    pub fn flushed_index(&self) -> u64 {
-        self.state.read_recursive().flushed.index
-    }
-
     /// Bytes this replica takes, roughly: tables in memory and its part of the engine.
     #[must_use]
     pub fn approximate_bytes(&self) -> u64 {

@@ -176,8 +176,6 @@ pub struct SimNode {
     /// The number of forwarded requests in flight, by their node and connection.
     forwarded: BTreeMap<(NodeId, u64), u32>,
     quarantined: BTreeSet<ShardId>,
-    /// The last applied index that was reported for each shard as its leader.
-    acknowledged: BTreeMap<ShardId, u64>,
     condition: Eligibility,
     /// Whether ballast fills the disk up to its reserve.
     is_at_reserve: bool,

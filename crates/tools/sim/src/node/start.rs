@@ -177,7 +177,6 @@ impl Start {
             watching: Watching::default(),
             forwarded: BTreeMap::new(),
             quarantined: rebuilt.iter().map(|(shard, _)| *shard).collect(),
-            acknowledged: BTreeMap::new(),
             condition: Eligibility::Eligible,
             is_at_reserve: false,
             proxies: shape.proxies,

@@ -175,17 +175,6 @@ impl SimNode {
         }
     }
 
-    /// Reports how far the shards led here have applied, and so may have acknowledged.
-    fn see_acknowledged(&mut self, out: &mut Vec<NodeEffect>) {
-        for (shard, handle) in self.shared.table().shards.iter().filter(|(_, handle)| handle.leader() == Some(self.id))
-        {
-            let applied = handle.applied();
-            if self.acknowledged.insert(*shard, applied) != Some(applied) {
-                out.push(NodeEffect::Seen(Seen::Acknowledged(*shard, applied)));
-            }
-        }
-    }
-
     /// Steps a state side over everything queued.
     pub fn step_state(&mut self, worker: usize, now: Mono, wall: WallMs, out: &mut Vec<NodeEffect>) {
         let w = &mut self.workers[worker];
@@ -216,7 +205,6 @@ impl SimNode {
             let checked = effects.iter().try_for_each(|effect| w.progress.output(effect, table, now));
             out.extend(checked.err().map(NodeEffect::Broken));
         }
-        self.see_acknowledged(out);
         for effect in effects.drain(..) {
             match effect {
                 StateOutput::Reply(to, outcome) => self.answer(to, outcome, out),
@@ -244,6 +232,11 @@ impl SimNode {
                 StateOutput::Consensus(input) => {
                     if let ConsensusInput::SnapshotInstalled { shard, .. } = &input {
                         out.push(NodeEffect::SnapshotInstalled(*shard));
+                    }
+                    if let ConsensusInput::Applied { shard, applied, .. } = input
+                        && self.shared.table().shards.get(&shard).is_some_and(|handle| handle.leader() == Some(self.id))
+                    {
+                        out.push(NodeEffect::Seen(Seen::Acknowledged(shard, applied)));
                     }
                     self.consensus_input(worker, input, out);
                 }

@@ -95,8 +95,7 @@ impl<D: Disk + Clone> Slot<D> {
         let records_before = set.records.len();
         let bytes: u64 = persist.entries.iter().map(|e| e.data.len() as u64).sum();
         if let Some(meta) = persist.install {
-            // Earlier reports of flushes may refer to the state that the snapshot has replaced.
-            (self.start, self.flushed) = (meta.index, meta.index);
+            self.start = meta.index;
             self.applied = self.applied.max(meta.index);
             self.handed_out = self.handed_out.max(meta.index);
             set.records.push(Record::Start { shard, index: meta.index, term: meta.term });
@@ -121,18 +120,6 @@ impl<D: Disk + Clone> Slot<D> {
             self.release(now);
         } else {
             numbers.push((shard, persist.number));
-        }
-    }
-
-    /// Tells the group how far the state side has applied.
-    #[inline]
-    pub(super) fn follow_applied(&mut self) {
-        // An installed snapshot may have moved the state past the last entry that Raft has handed out.
-        let applied = self.handle.applied().min(self.handed_out);
-        // The index of a joining group's handle refers to the state that it has lost.
-        if applied > self.applied && !self.group.is_joining() {
-            self.applied = applied;
-            self.group.applied(applied);
         }
     }
 

@@ -29,8 +29,6 @@ impl<D: Disk + Clone> ConsensusSide<D> {
             }
             slot.active_at = now;
         }
-        // A transfer of leadership needs all membership changes to be applied.
-        slot.follow_applied();
         slot.group.set_eager(slot.handle.is_eager(now));
         // Any other error means a stale or foreign message, whose loss Raft tolerates.
         if let Err(error @ (StepError::LogLost { .. } | StepError::LogFault(_))) = slot.group.step(message, now) {

@@ -45,7 +45,7 @@ impl<D: Disk + Clone> ConsensusSide<D> {
 impl<D: Disk + Clone> Slot<D> {
     /// Truncates the flushed entries that nothing holds, and returns the log record for that.
     pub(super) fn truncate_log(&mut self, log: &LogReader<D>, limits: &Retention, now: Mono) -> Option<Record> {
-        let flushed = self.flushed.min(self.applied);
+        let flushed = self.flushed.0.min(self.applied);
         if flushed <= self.start {
             return None;
         }

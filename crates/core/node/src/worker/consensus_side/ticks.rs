@@ -17,7 +17,7 @@ impl<D: Disk + Clone> ConsensusSide<D> {
                 slot.active_at = now;
             }
             if slot.hibernating {
-                if self.disk_full && slot.archive_lag.is_behind() && slot.start < slot.flushed {
+                if self.disk_full && slot.archive_lag.is_behind() && slot.start < slot.flushed.0 {
                     self.touched.insert(*shard);
                 }
                 continue;

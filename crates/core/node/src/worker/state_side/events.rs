@@ -18,6 +18,8 @@ impl<R: Clone> StateSide<R> {
         }
         let Some(shard) = self.shards.get_mut(&id) else { return };
         self.touched.insert(id);
+        // Report progress even if the event leaves the state unchanged, as for entries that a snapshot already covers.
+        shard.repeat_progress();
         let (mut step, round) = (Ok(()), &mut Round { now, wall, rng: &mut self.rng, out });
         match event {
             StateEvent::Role { role, term, leader, .. } => shard.role(role, term, leader, round),

@@ -19,7 +19,7 @@ mod transfer;
 pub use offload::{Offload, OffloadReason, Returned};
 pub use transfer::{Copied, CopyTask, TransferConfig};
 
-use crate::io::{ConsensusInput, StateEvent, StateInput, StateOutput, Task};
+use crate::io::{StateEvent, StateInput, StateOutput, Task};
 use crate::memory::MemoryBudget;
 use crate::milestone::Stamper;
 use crate::replica::{CheckConfig, Fetched, ReplicaMachine, Round, Route, SplitConfig, route};
@@ -197,7 +197,7 @@ impl<R: Clone> StateSide<R> {
         }
     }
 
-    /// Ends a round: settles, proposes, and reports flushes for every shard that was touched.
+    /// Ends a round: settles, proposes, and reports progress of every shard that was touched.
     pub fn advance(&mut self, now: Mono, wall: WallMs, out: &mut Vec<StateOutput<R>>) {
         if self.failed {
             return;
@@ -210,8 +210,8 @@ impl<R: Clone> StateSide<R> {
                 self.failed |= fence(shard, &error, round);
                 continue;
             }
-            if let Some(index) = shard.take_flushed() {
-                out.push(StateOutput::Consensus(ConsensusInput::Flushed(id, index)));
+            if let Some(progress) = shard.progress() {
+                out.push(StateOutput::Consensus(progress));
             }
             if shard.wants_offload() {
                 self.offload(id, now, out);
