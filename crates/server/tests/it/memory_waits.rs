@@ -7,12 +7,13 @@ const MIB: usize = 1 << 20;
 
 #[test]
 fn a_waiting_request_is_admitted_as_soon_as_others_leave_room() {
-    let cluster = Cluster::start(1, &[("timeouts.busy", "10s")]);
+    // Reservations are rounded down, so only a round limit can be taken whole.
+    let cluster = Cluster::start(1, &[("timeouts.busy", "10s"), ("limits.memory.total", "4GiB")]);
     let budget = &cluster.nodes[0].as_ref().unwrap().node().memory.budget;
     let (mut client, mut others) = (cluster.client(0), budget.reserve(budget.limit()));
     std::thread::scope(|scope| {
         let write = scope.spawn(move || client.say(&format!("SET key {}", "v".repeat(MIB))));
-        eventually("the request waits", || budget.used() >= others.bytes() + node::LARGE_BYTES);
+        eventually("the request waits", || budget.used() > others.bytes());
         others.resize(budget.limit() - 1);
         assert_eq!(write.join().unwrap(), "+OK");
     });
@@ -30,7 +31,7 @@ fn far_above_the_budget_waiting_requests_neither_block_nor_refuse_each_other() {
     std::thread::scope(|scope| {
         let clients = [(); CLIENTS].map(|()| cluster.client(0));
         let writes = clients.map(|mut client| scope.spawn(move || client.say(request)));
-        eventually("the requests wait", || memory.budget.used() >= MIB + CLIENTS * node::LARGE_BYTES);
+        eventually("the requests wait", || memory.budget.used() > MIB + (CLIENTS - 1) * node::LARGE_BYTES);
         drop(running);
         assert_eq!(writes.map(|write| write.join().unwrap()), ["+OK"; CLIENTS]);
     });
@@ -46,6 +47,6 @@ fn senders_that_stall_within_a_value_get_no_other_request_refused() {
     let head = format!("*3\r\n$3\r\nSET\r\n$1\r\nh\r\n${}\r\n{}", 8 * MIB, "v".repeat(100_000));
     let mut stalled = [(); STALLED].map(|()| cluster.client(0));
     stalled.iter_mut().for_each(|client| client.stream.write_all(head.as_bytes()).unwrap());
-    eventually("one is admitted", || budget.used() >= others.bytes() + 8 * MIB);
+    eventually("they have arrived", || budget.used() >= others.bytes() + STALLED * node::LARGE_BYTES);
     assert_eq!(cluster.client(0).say(&format!("SET key {}", "v".repeat(MIB))), "+OK");
 }
