@@ -65,11 +65,14 @@ pub fn adopt(
         if handle.local.is_some() {
             placed.push((shard, placement));
         } else if map.hosts(host.node, shard) {
-            let bootstraps = known.is_none() && record.may_bootstrap(host.node, host.engine);
+            // A failed adoption of a newer map may have left an empty replica, which lacks an initial member's first entry.
+            let is_joining = store.replica(shard).is_some_and(|replica| replica.applied().index == 0);
+            let bootstraps = known.is_none() && !is_joining && record.may_bootstrap(host.node, host.engine);
             let begins = if bootstraps { initial_member(record) } else { Restored::joining() };
             let membership = begins.membership.encode();
             let applied = Applied { index: begins.applied, term: begins.start.1, stamp_ms: 0, membership };
             let replica = store.create_replica(shard, applied)?;
+            assert!(replica.applied().index >= begins.applied, "a replica has the state that its log starts from");
             let fresh = replacement_handle(&handle, Some(Local::of(&replica)?), now);
             fresh.set_quarantined(!bootstraps);
             // It may lead before the next comparison of clocks.
@@ -175,6 +178,20 @@ mod tests {
             assert_eq!(store.replicas().len(), all - removed);
         }
         assert!(store.replica(ShardId(4)).is_none());
+    }
+
+    #[test]
+    fn a_replica_that_a_failed_adoption_left_empty_joins_its_group() {
+        let record = |i| NodeRecord { engine: 70 + i, ..NodeRecord::at(&format!("n{i}"), [1, 2, 3, 4, 5]) };
+        let first = Arc::new(bootstrap((1..=3).map(|i| (i, record(i))).collect(), 1));
+        let forming = after(&first, &AdminCommand::Split { shard: 2, at: Some(500) });
+        let store = Store::open(Arc::new(MemEngine::new()), StoreOptions::default()).unwrap();
+        let host = Host { node: NodeId(1), engine: 71, workers: 1 };
+        let table =
+            adopt(host, &RouteTable::new(Arc::default(), BTreeMap::new()), first, &store, Mono(1)).unwrap().table;
+        store.create_replica(ShardId(4), Applied::default()).unwrap();
+        let [boot] = &adopt(host, &table, forming, &store, Mono(1)).unwrap().hosted[..] else { panic!() };
+        assert_eq!((&boot.restored, boot.handle.is_quarantined()), (&Restored::joining(), true));
     }
 
     #[test]
