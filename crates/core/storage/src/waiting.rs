@@ -15,6 +15,7 @@
 use crate::{EngineError, View};
 use bytes::Bytes;
 use std::cell::{Cell, RefCell};
+use std::mem::ManuallyDrop;
 use std::ops::ControlFlow;
 
 /// Bytes that a fetch charges for each record, besides its key and value.
@@ -79,9 +80,19 @@ impl Miss {
 /// Returns the result of `work`, and the mode at its end.
 #[inline(always)]
 fn in_mode<T>(mode: Mode, work: impl FnOnce() -> T) -> (T, Mode) {
-    let outer = MODE.replace(mode);
+    let outer = RestoreOnPanic(MODE.replace(mode));
     let result = work();
-    (result, MODE.replace(outer))
+    (result, MODE.replace(ManuallyDrop::new(outer).0))
+}
+
+/// The mode of the enclosing scope. A thread that survives a panic must not go on refusing reads.
+struct RestoreOnPanic(Mode);
+
+impl Drop for RestoreOnPanic {
+    fn drop(&mut self) {
+        MODE.set(self.0);
+        MISS.set(None);
+    }
 }
 
 /// Runs `work` on data that is in memory, until it calls [`allow_waiting`].
@@ -174,6 +185,13 @@ mod tests {
         };
         assert_eq!(counting_waits(|| without_waiting(changing)), (Ok(Ok(())), true));
         assert_eq!(counting_waits(|| without_waiting(before_waiting).is_err()), (true, false));
+    }
+
+    #[test]
+    fn a_panic_ends_its_scope() {
+        let panicking = || without_waiting(|| before_waiting().unwrap());
+        assert!(std::panic::catch_unwind(panicking).is_err());
+        assert_eq!(before_waiting(), Ok(()));
     }
 
     #[test]
