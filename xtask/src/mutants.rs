@@ -4,9 +4,10 @@
 //! to put in its place. All mutants are woven into one copy of the workspace below `target/mutants`, so the production code holds no
 //! switch for them. The gate checks that every text is still there, so that the list cannot rot.
 
+mod tree;
 mod weave;
 
-use crate::shell::{Outcome, cargo, command, output, root};
+use crate::shell::{Outcome, cargo, output, root};
 use clap::Args;
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,6 +18,7 @@ use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::mpsc;
 use std::thread;
+use tree::Edited;
 
 #[derive(Args)]
 pub struct Options {
@@ -45,8 +47,6 @@ const BINARY_LIST: &str = "crates/tools/chaos/mutant.toml";
 const DOCUMENT: &str = "docs/contributing/mutants.md";
 const BEGIN: &str = "<!-- mutants: written by `cargo xtask mutants` -->";
 const END: &str = "<!-- end of the mutants -->";
-/// What a mutant's build may read of the workspace.
-const COPIED: &[&str] = &["Cargo.toml", "Cargo.lock", ".cargo", "crates", "fuzz", "tests", "xtask"];
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -65,6 +65,9 @@ struct Mutant {
     /// Added to its seeds, for code that only a range of seeds runs.
     #[serde(default)]
     seed_offset: u64,
+    /// Texts that the `Debug` form of a plan must contain, such as a kind of fault. The seeds of other plans are skipped.
+    #[serde(default)]
+    needs: Vec<String>,
     edits: Vec<Edit>,
 }
 
@@ -82,9 +85,13 @@ enum Verdict {
     Survived { seeds: u64 },
 }
 
+/// A file of the workspace.
+fn read(path: &str) -> Outcome<String> {
+    fs::read_to_string(root().join(path)).map_err(|e| format!("{path}: {e}"))
+}
+
 fn load(path: &str) -> Outcome<Vec<Mutant>> {
-    let text = fs::read_to_string(root().join(path)).map_err(|e| format!("{path}: {e}"))?;
-    let list: List = toml::from_str(&text).map_err(|e| format!("{path}: {e}"))?;
+    let list: List = toml::from_str(&read(path)?).map_err(|e| format!("{path}: {e}"))?;
     Ok(list.mutant)
 }
 
@@ -93,7 +100,7 @@ pub fn check() -> Outcome {
     let mut wrong = Vec::new();
     for mutant in load(LIST)?.into_iter().chain(load(BINARY_LIST)?) {
         for edit in &mutant.edits {
-            if let Err(why) = edit.applied_to(&root()) {
+            if let Err(why) = read(&edit.file).and_then(|text| edit.applied_to(text)) {
                 wrong.push(format!("mutant {}: {why}", mutant.name));
             }
         }
@@ -101,13 +108,12 @@ pub fn check() -> Outcome {
     if !wrong.is_empty() {
         return Err(wrong.join("\n       "));
     }
-    woven_files(&load(LIST)?.iter().collect::<Vec<_>>()).map(drop)
+    woven_files(&load(LIST)?).map(drop)
 }
 
 impl Edit {
-    /// The file with the edit made.
-    fn applied_to(&self, tree: &Path) -> Outcome<String> {
-        let mut text = fs::read_to_string(tree.join(&self.file)).map_err(|e| format!("{}: {e}", self.file))?;
+    /// The `text` of its file with the edit made.
+    fn applied_to(&self, mut text: String) -> Outcome<String> {
         text.replace_range(self.locate(&text)?, &self.replace);
         Ok(text)
     }
@@ -139,13 +145,14 @@ pub fn run(options: &Options) -> Outcome {
     if chosen.is_empty() {
         return Err(format!("no mutant's name begins with {:?}", options.names));
     }
-    let program = build(&chosen)?;
+    // With all of them, so that the next choice needs no new build.
+    let program = build(&mutants)?;
     let mut rows = BTreeMap::new();
     let mut failed = Vec::new();
     let mut catching = BTreeSet::new();
-    let document = fs::read_to_string(root().join(DOCUMENT)).map_err(|e| format!("{DOCUMENT}: {e}"))?;
+    let document = read(DOCUMENT)?;
     let hunt_mutant = |m: &&Mutant| {
-        let hunt_from = |first, seeds| hunt(&program, &m.name, first, seeds, m.layer.as_deref());
+        let hunt_from = |first, seeds| hunt(&program, Some(m), first..first + seeds, m.layer.as_deref());
         match recorded_seed(&document, &m.name).map(|seed| hunt_from(seed, 1)).transpose()? {
             Some(caught @ Verdict::Caught { .. }) => Ok(caught),
             _ => hunt_from(m.seed_offset + options.first, options.seeds),
@@ -195,7 +202,7 @@ fn check_unmutated(program: &Path, seeds: &[(Option<&str>, u64)]) -> Outcome {
     let mut failures = Vec::new();
     on_all_cores(
         seeds,
-        |&(layer, seed)| hunt(program, "", seed, 1, layer),
+        |&(layer, seed)| hunt(program, None, seed..seed + 1, layer),
         |(layer, _), verdict| match verdict {
             Ok(Verdict::Survived { .. }) => {}
             Ok(Verdict::Caught { seed, what, .. }) => {
@@ -226,59 +233,41 @@ pub fn binary() -> Outcome {
     if std::env::var_os("E2E_MUTANT_BIN").is_some_and(|path| !path.is_empty()) {
         return Ok(());
     }
-    let (tree, folder) = (copy()?, root().join("target/mutants"));
-    for edit in load(BINARY_LIST)?.iter().flat_map(|mutant| &mutant.edits) {
-        fs::write(tree.join(&edit.file), edit.applied_to(&tree)?).map_err(|e| format!("{}: {e}", edit.file))?;
+    let (mutants, mut edited) = (load(BINARY_LIST)?, Edited::new());
+    for edit in mutants.iter().flat_map(|mutant| &mutant.edits) {
+        let path = Path::new(&edit.file);
+        let source = edited.remove(path).map_or_else(|| read(&edit.file), Ok)?;
+        edited.insert(path, edit.applied_to(source)?);
     }
+    let (tree, folder) = (tree::update(&edited)?, root().join("target/mutants"));
     let mut build = cargo("build --locked --release --quiet --package polder");
     output(build.current_dir(&tree).env("CARGO_TARGET_DIR", folder.join("binary")))?;
     let copied = fs::copy(folder.join("binary/release/polder"), folder.join("polder"));
     copied.map(drop).map_err(|e| format!("{}: {e}", folder.display()))
 }
 
-/// A copy of the workspace in which the core may be broken; its builds are kept between runs.
-fn copy() -> Outcome<PathBuf> {
-    let tree = root().join("target/mutants/tree");
-    // Files of an earlier copy may have been moved or deleted since.
-    if tree.exists() {
-        fs::remove_dir_all(&tree).map_err(|e| format!("{}: {e}", tree.display()))?;
-    }
-    fs::create_dir_all(&tree).map_err(|e| format!("{}: {e}", tree.display()))?;
-    for name in COPIED {
-        let from = root().join(name);
-        // With new times: what an interrupted run left broken is built again.
-        output(command("cp", ["-r", "-T"]).arg(&from).arg(tree.join(name)))?;
-    }
-    Ok(tree)
-}
-
 /// The files that the mutants edit, with their woven text.
-fn woven_files<'a>(mutants: &[&'a Mutant]) -> Outcome<Vec<(&'a str, String)>> {
+fn woven_files(mutants: &[Mutant]) -> Outcome<Edited<'_>> {
     let files: BTreeSet<&str> = mutants.iter().flat_map(|m| &m.edits).map(|edit| edit.file.as_str()).collect();
-    let weave = |file: &'a str| {
-        let source = fs::read_to_string(root().join(file)).map_err(|e| format!("{file}: {e}"))?;
-        Ok((file, weave::weave(file, &source, mutants)?))
-    };
-    files.into_iter().map(weave).collect()
+    let mutants = Vec::from_iter(mutants);
+    files.into_iter().map(|file| Ok((Path::new(file), weave::weave(file, &read(file)?, &mutants)?))).collect()
 }
 
 /// Builds the simulator with the mutants in it. Returns the program's path.
-fn build(mutants: &[&Mutant]) -> Outcome<PathBuf> {
-    let (tree, target) = (copy()?, root().join("target/mutants/build"));
-    for (file, text) in woven_files(mutants)? {
-        fs::write(tree.join(file), text).map_err(|e| format!("{file}: {e}"))?;
-    }
+fn build(mutants: &[Mutant]) -> Outcome<PathBuf> {
+    let (tree, target) = (tree::update(&woven_files(mutants)?)?, root().join("target/mutants/build"));
     let mut build = cargo("build --release --quiet --offline -p sim --example hunt");
     build.current_dir(tree).env("CARGO_TARGET_DIR", &target).env("CARGO_PROFILE_RELEASE_DEBUG", "0");
     output(build.env("RUSTFLAGS", "-Awarnings"))?;
     Ok(target.join("release/examples/hunt"))
 }
 
-/// Runs seeds until one fails. An empty `mutant` selects the unmutated core.
-fn hunt(program: &Path, mutant: &str, first: u64, seeds: u64, layer: Option<&str>) -> Outcome<Verdict> {
+/// Runs seeds until one fails. Without a `mutant`, it runs the unmutated core.
+fn hunt(program: &Path, mutant: Option<&Mutant>, seeds: Range<u64>, layer: Option<&str>) -> Outcome<Verdict> {
     let mut hunt = Command::new(program);
-    hunt.env(weave::VARIABLE, mutant);
-    hunt.args([first, seeds].map(|n| n.to_string())).args(layer).stderr(Stdio::null());
+    hunt.env(weave::VARIABLE, mutant.map_or("", |mutant| &mutant.name)).stderr(Stdio::null());
+    hunt.args([seeds.start, seeds.end - seeds.start].map(|n| n.to_string())).arg(layer.unwrap_or_default());
+    hunt.args(mutant.iter().flat_map(|mutant| &mutant.needs));
     let text = output(&mut hunt)?;
     parse(text.trim()).ok_or_else(|| format!("the hunt ended with {text:?}"))
 }
@@ -298,8 +287,7 @@ fn parse(line: &str) -> Option<Verdict> {
 
 /// Writes these rows into the table, and leaves the others as they are.
 fn write_rows(all: &[Mutant], rows: &BTreeMap<&str, String>) -> Outcome {
-    let path = root().join(DOCUMENT);
-    let document = fs::read_to_string(&path).map_err(|e| format!("{DOCUMENT}: {e}"))?;
+    let (path, document) = (root().join(DOCUMENT), read(DOCUMENT)?);
     let parts = document
         .split_once(BEGIN)
         .and_then(|(before, rest)| rest.split_once(END).map(|(table, after)| (before, table, after)));
@@ -356,6 +344,7 @@ mod tests {
             breaks: "it".into(),
             layer: None,
             seed_offset: 0,
+            needs: Vec::new(),
             edits: Vec::new(),
         };
         let all = [mutant("a"), mutant("a-b"), mutant("c")];

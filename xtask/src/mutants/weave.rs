@@ -66,6 +66,7 @@ mod tests {
             breaks: String::new(),
             layer: None,
             seed_offset: 0,
+            needs: Vec::new(),
             edits: edits.iter().map(edit).collect(),
         }
     }

@@ -47,6 +47,10 @@ const WEAK_READS_ONE_IN: u64 = 4;
 const NAMESPACES_STREAM: u64 = 0x7465_6e61_6e74;
 /// One seed in this many creates and deletes Redis namespaces.
 const NAMESPACES_ONE_IN: u64 = 8;
+/// Separates the random stream of read runs from the rest of the plan.
+const READ_RUNS_STREAM: u64 = 0x7275_6e73;
+/// One seed in this many has clients that pipeline reads of several keys.
+const READ_RUNS_ONE_IN: u64 = 8;
 /// Separates the random stream of `Shape::proxies` from the rest of the plan.
 const PROXIES_STREAM: u64 = 0x7072_6f78_7969;
 /// Separates the random stream of full clusters and double damage from the rest of the plan.
@@ -100,6 +104,8 @@ pub enum LoadKind {
     Linearizable,
     /// Reads at every consistency level.
     WeakReads(Protocol),
+    /// Pipelines that read several registers, beside writers.
+    ReadRuns,
     /// Keys with deadlines.
     Expiry,
     /// The same keys in several namespaces.
@@ -159,6 +165,7 @@ impl Plan {
         plan.draw_placement(&mut rng.fork());
         plan.draw_weak_reads(&mut Rng::new(seed ^ WEAK_READS_STREAM));
         plan.draw_namespaces(&mut Rng::new(seed ^ NAMESPACES_STREAM));
+        plan.draw_read_runs(&mut Rng::new(seed ^ READ_RUNS_STREAM));
         plan.draw_leaps(&mut Rng::new(seed ^ LEAPS_STREAM));
         plan.draw_disk_accidents(&mut Rng::new(seed ^ ACCIDENTS_STREAM));
         // With the usual short log, the archive would have little but gaps.
@@ -218,6 +225,13 @@ impl Plan {
         if rng.one_in(NAMESPACES_ONE_IN) {
             self.workloads.push(Load { kind: LoadKind::Namespaces, seed: rng.next_u64(), clients: rng.range(3, 6) });
             self.draw_series(&[Kind::Namespace], rng);
+        }
+    }
+
+    /// Clients whose reads share a lock, or a confirmation by the leader.
+    fn draw_read_runs(&mut self, rng: &mut Rng) {
+        if rng.one_in(READ_RUNS_ONE_IN) {
+            self.workloads.push(Load { kind: LoadKind::ReadRuns, seed: rng.next_u64(), clients: 4 });
         }
     }
 

@@ -7,7 +7,7 @@ use crate::calls::{by_key, calls_of, gravest};
 use crate::key_pool::{KeyPool, UseLimit};
 use crate::options::{Pace, words};
 use crate::reference::judge;
-use crate::{ClientId, Operation, Options, Request, Step, Violation, Workload};
+use crate::{ClientId, Namespace, Operation, Options, Request, Step, Violation, Workload};
 use bytes::Bytes;
 use stdx::{Mono, Rng};
 
@@ -18,6 +18,9 @@ const USE_LIMIT: UseLimit = UseLimit { uses: 3_000, unknown: 8 };
 
 /// Most commands of one request.
 const MAX_PIPELINE: u64 = 4;
+
+/// Most reads of one run.
+const MAX_RUN: u64 = 8;
 
 /// See the module.
 #[derive(Debug)]
@@ -30,6 +33,8 @@ pub struct Register {
     reads: u64,
     /// One request in this many has several commands.
     pipelines: u64,
+    /// Whether every other client sends only pipelines of GETs, over several keys.
+    has_runs: bool,
 }
 
 impl Register {
@@ -44,7 +49,22 @@ impl Register {
             values: 0,
             reads: mix.range(2, 9),
             pipelines: mix.range(3, 20),
+            has_runs: false,
         }
+    }
+
+    /// A workload in which every other client reads several keys in each pipeline. The others write.
+    #[must_use]
+    pub fn with_runs(options: &Options, seed: u64) -> Register {
+        Register { reads: 0, has_runs: true, ..Register::new(options, seed) }
+    }
+
+    /// Reads of the client's keys in one namespace.
+    fn run_of_reads(&self, client: ClientId, namespace: Namespace, rng: &mut Rng) -> Vec<Vec<Bytes>> {
+        let count = rng.range(1, MAX_RUN + 1) as usize;
+        let keys = std::iter::repeat_with(|| self.pool.near(client, &self.options, rng));
+        let keys = keys.filter(|n| self.pool.namespace(*n) == namespace);
+        keys.take(count).map(|n| words(&[b"GET", self.pool.name(n)])).collect()
     }
 
     fn command(&mut self, n: usize, rng: &mut Rng) -> Vec<Bytes> {
@@ -98,9 +118,13 @@ impl Workload for Register {
             return step;
         }
         let n = self.pool.near(client, &self.options, rng);
+        let namespace = self.pool.namespace(n);
+        if self.has_runs && client.0.is_multiple_of(2) {
+            return Step::Send(Request { namespace, commands: self.run_of_reads(client, namespace, rng) });
+        }
         let times = if rng.one_in(self.pipelines) { rng.range(2, MAX_PIPELINE + 1) } else { 1 };
         let commands = (0..times).map(|_| self.command(n, rng)).collect();
-        Step::Send(Request { namespace: self.pool.namespace(n), commands })
+        Step::Send(Request { namespace, commands })
     }
 
     fn ended(&mut self, operation: &Operation) {
@@ -220,6 +244,12 @@ mod tests {
             Flaw::SplitsInTwo,
         ];
         prove(make, &Plan::default(), &flaws);
+    }
+
+    #[test]
+    fn runs_of_reads_find_stale_values() {
+        let make = |seed| Box::new(Register::with_runs(&Options::default(), seed)) as Box<dyn Workload>;
+        prove(make, &Plan::default(), &[Flaw::LosesWrites, Flaw::ReadsThePast]);
     }
 
     #[test]

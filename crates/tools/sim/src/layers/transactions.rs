@@ -105,7 +105,7 @@ pub(super) fn is_focused(plan: &Plan) -> bool {
 }
 
 fn add_workloads(plan: &mut Plan, rng: &mut Rng) {
-    plan.workloads.retain(|load| load.kind != LoadKind::Namespaces);
+    plan.workloads.retain(|load| !matches!(load.kind, LoadKind::Namespaces | LoadKind::ReadRuns));
     let mut kinds = vec![(LoadKind::Transactions, rng.range(3, 9)), (LoadKind::Renames, rng.range(3, 7))];
     match plan.shape.disruptions {
         Some(Focus::Grants | Focus::Votes) => kinds[0] = (LoadKind::RacingTransactions, 15),

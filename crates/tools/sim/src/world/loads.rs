@@ -17,6 +17,8 @@ const RENAMES_THINK: Duration = Duration::from_millis(20);
 const RACE_THINK: Duration = Duration::from_millis(15);
 /// The same for clients that publish, most of whose requests are several transactions.
 const MESSAGES_THINK: Duration = Duration::from_millis(40);
+/// Runs of reads have so many keys, which lie in several shards and are each written often.
+const RUN_KEYS: u32 = 6;
 
 /// The workload of a load.
 pub fn draw(Load { kind, seed, clients }: Load, group: usize, plan: &Plan) -> Box<dyn Workload> {
@@ -32,6 +34,9 @@ pub fn draw(Load { kind, seed, clients }: Load, group: usize, plan: &Plan) -> Bo
         LoadKind::Transactions => Box::new(workload::Transactions::new(&options, rng.next_u64())),
         LoadKind::WeakReads(protocol) => {
             Box::new(workload::WeakReads::new(&options, protocol, plan.shape.drift_ppm_max))
+        }
+        LoadKind::ReadRuns => {
+            Box::new(workload::Register::with_runs(&Options { keys: RUN_KEYS, ..paced(options) }, rng.next_u64()))
         }
         LoadKind::Expiry => Box::new(workload::Expiry::new(&options, rng.next_u64())),
         LoadKind::RacingTransactions => Box::new(workload::Transactions::racing(&paced(options))),
