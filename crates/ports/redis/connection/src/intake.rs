@@ -88,6 +88,11 @@ impl<S: Shell> Connection<S> {
             && !(self.pipeline.may_have_replica_path() && self.pipeline.has_stale_path(&self.table, self.node))
     }
 
+    /// Whether it has received a command that has not run yet, or a part of one.
+    pub fn has_commands_left(&self) -> bool {
+        !(self.wait.is_none() && self.run.is_empty() && self.input.is_empty())
+    }
+
     /// Runs commands from the input. Returns whether there were any.
     pub(super) fn run_commands(&mut self) -> bool {
         let due = if self.wait.is_none() { None } else { self.take_due_command() };

@@ -75,7 +75,6 @@ impl RedisClient {
     ) -> Vec<Sent> {
         let shell = self.connection.shell_mut();
         shell.clocks = (now, wall);
-        *shell.commands_left.get_mut() += commands.len();
         if let Some(first) = commands.first_mut() {
             if let Some(name) = Isolation::login(first) {
                 self.login_reply = shell.shared().table().map.namespace(name).map(|(id, _)| Reply::Integer(id.into()));
@@ -94,7 +93,8 @@ impl RedisClient {
     pub fn deliver(&mut self, place: (u64, u32), answer: Answer, index: u64, out: &mut Vec<NodeEffect>) {
         out.extend(self.connection.shell_mut().prefixes.answered(place.0, &answer).err().map(NodeEffect::Broken));
         self.connection.deliver([delivery(place, answer, index)]);
-        let may_run = self.connection.shell().commands_left.get() > 0 && !self.connection.awaits_answer();
+        let has_commands = self.socket.has_unread() || self.connection.has_commands_left();
+        let may_run = has_commands && !self.connection.awaits_answer();
         if may_run {
             self.connection.encode_ready();
             while self.write() {

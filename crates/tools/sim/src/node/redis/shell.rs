@@ -9,7 +9,6 @@ use command::{Parsed, Reply, SessionId};
 use gateway::{Answer, Blocked, Call, ConnectionState, Context, Gateway, Outcome, RequestPath};
 use node::{Shared, SnapshotRead, Task};
 use redis_connection::{Delivery, Demand, Notice, Shell};
-use std::cell::Cell;
 use std::sync::Arc;
 use stdx::{Mono, NodeId, ShardId, WallMs};
 
@@ -23,8 +22,6 @@ pub struct SimShell {
     pub(super) clocks: (Mono, WallMs),
     /// See `Shape::proxies`.
     pub(super) misrouting: Option<Misrouting>,
-    /// Commands that the client has sent and that have not run.
-    pub(super) commands_left: Cell<usize>,
     pub(super) tasks: Vec<Sent>,
     /// The answer to a long read, which runs at once.
     pub(super) long_read: Option<Delivery<()>>,
@@ -59,7 +56,6 @@ impl SimShell {
             shared,
             clocks: (Mono(0), WallMs(0)),
             misrouting: proxies.then(|| Misrouting::new(connection, session)),
-            commands_left: Cell::new(0),
             tasks: Vec::new(),
             long_read: None,
             released: Released::default(),
@@ -158,8 +154,9 @@ impl Shell for SimShell {
 
     fn set_sending(&self, _bytes: usize) {}
 
+    /// Only where it changes something: an intercepted read shares no lock with the rest of its run.
     fn intercepts(&mut self, _state: &ConnectionState) -> bool {
-        true
+        self.misrouting.is_some() || self.gateway.audit.is_enabled()
     }
 
     fn intercept(&self, state: &mut ConnectionState, parsed: Parsed, cx: Context<'_>) -> (Outcome, Option<Box<()>>) {
@@ -167,9 +164,6 @@ impl Shell for SimShell {
             Some(misrouting) => misrouting.command(state, parsed, cx),
             None => state.submit(parsed, cx),
         };
-        if !outcome.action.is_postponed() {
-            self.commands_left.set(self.commands_left.get() - 1);
-        }
         // An audited command is recorded as it is sent, with an unknown outcome. The recorded seeds depend on that time.
         if cx.gateway.audit.is_enabled() {
             outcome.call = None;

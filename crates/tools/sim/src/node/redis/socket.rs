@@ -52,6 +52,11 @@ impl Socket {
         self.is_half_closed = self.rng.one_in(HALF_CLOSE_ONE_IN) && is_complete;
     }
 
+    /// Whether the client has sent bytes that the node has not read.
+    pub fn has_unread(&self) -> bool {
+        !self.unread.is_empty()
+    }
+
     /// The node reads some bytes; `None` if there are none.
     pub fn read(&mut self) -> Option<Bytes> {
         let available = self.unread.len().min(READ_BYTES);
