@@ -90,9 +90,13 @@ impl<R> Dispatcher<R> {
             for mut parked in queue {
                 self.parked_count -= 1;
                 let streams = streams.get_or_insert_with(|| staying.iter().map(|p| p.flight.stream()).collect());
-                parked.flight.has_parked_successors = streams.contains(&parked.flight.stream())
+                let has_successors = streams.contains(&parked.flight.stream())
                     && !matches!(parked.flight.task.request.work, Work::Control(_));
+                parked.flight.has_parked_successors = has_successors;
+                let outputs = out.len();
                 self.route(parked, now, out);
+                let is_untracked = matches!(out.get(outputs), Some(DispatchOutput::Local { .. }));
+                assert!(!(has_successors && is_untracked), "a request stays tracked while its successors are parked");
             }
             for parked in staying {
                 let flight = &parked.flight;

@@ -2,12 +2,13 @@
 //!
 //! ```text
 //!   Durable, Recovery ──▶ logs      what each replica's log holds durably; log matching; a damaged one is quarantined
-//!   Durable, Recovery ──▶ votes     a restart keeps a replica's term and vote
+//!   Durable, messages ──▶ votes     a vote is durable before it leaves, and is never forgotten
 //!   Durable, Recovery ──▶ retention a log with room keeps the entries that a member lacks
 //!   Committed ──────────▶ ledger    one history for all; committed only on a quorum; handed out one by one
 //!   Durable, cluster map▶ levels    no process meets a cluster version that it does not support
 //!   cluster map ────────▶ maps      a version is the same on every node
 //!   Role ───────────────▶ leaders   one leader in a term
+//!   Role, cluster map ──▶ moves     a leader changes members by a map that is no older than its election
 //!   first commit ───────▶ leases    no older leader may still read
 //!   barrier, answers ───▶ barriers  a read is confirmed by a majority after it came
 //!   acknowledgements ───▶ hibernation  no follower is left behind
@@ -33,6 +34,7 @@ mod levels;
 mod logs;
 mod maps;
 mod members;
+mod moves;
 mod prefixes;
 mod progress;
 mod replicas;
@@ -56,13 +58,14 @@ use crate::atlas;
 use crate::plan::Plan;
 use bounds::Bounds;
 use cluster::{ClusterMap, ClusterVersion};
-use consensus::{Entry, Membership, Role};
+use consensus::{Entry, Membership, Message, Role};
 use leaders::Leaders;
 use ledger::Ledger;
 use levels::ClusterVersions;
 use logs::Logs;
 use maps::Maps;
 use members::Members;
+use moves::Moves;
 use node::StateEvent;
 use replicas::Replicas;
 use retention::Retention;
@@ -147,6 +150,7 @@ pub struct Invariants {
     bounds: Bounds,
     /// `None` once nodes are lost for good, because a recovery commits without a majority.
     members: Option<Members>,
+    moves: Moves,
     versions: ClusterVersions,
     maps: Maps,
 }
@@ -206,7 +210,10 @@ impl Invariants {
             }
             // The archivist keeps these.
             Seen::Entries(..) | Seen::Acknowledged(..) => Ok(()),
-            Seen::Leads(shard, term) => self.leaders.leads(node, shard, term),
+            Seen::Leads(shard, term) => {
+                self.moves.leads(node, shard, term);
+                self.leaders.leads(node, shard, term)
+            }
             Seen::Confirmed(shard, others) => {
                 self.members.iter().try_for_each(|members| members.confirm(shard, node, &others))
             }
@@ -224,6 +231,14 @@ impl Invariants {
         }
     }
 
+    /// A node sends a Raft message.
+    ///
+    /// # Errors
+    /// It is a vote that the replica may forget, or may not give.
+    pub fn sent(&mut self, shard: ShardId, message: &Message) -> Result<(), Broken> {
+        self.votes.sent(shard, message, || self.logs.last(message.from, shard))
+    }
+
     fn durable(&mut self, node: NodeId, set: &WriteSet) -> Result<(), Broken> {
         self.retention.iter().try_for_each(|retention| retention.check(node, set, &self.logs))?;
         self.logs.durable(node, set);
@@ -231,6 +246,7 @@ impl Invariants {
             set.records.iter().for_each(|record| retention.observe(node, record.shard(), &self.logs));
         }
         self.votes.durable(node, set);
+        self.moves.durable(node, set)?;
         self.versions.durable(node, set)
     }
 
@@ -241,6 +257,7 @@ impl Invariants {
     pub fn adopted(&mut self, node: NodeId, program: ClusterVersion, map: &ClusterMap) -> Result<(), Broken> {
         self.versions.adopted(node, program, map)?;
         self.maps.adopted(node, map)?;
+        self.moves.adopted(node, map);
         self.members.iter_mut().try_for_each(|members| members.adopted(map))
     }
 
@@ -248,7 +265,7 @@ impl Invariants {
     pub fn lose(&mut self, nodes: &BTreeSet<u64>) {
         nodes.iter().for_each(|node| self.logs.remove_node(NodeId(*node)));
         (self.members, self.retention) = (None, None);
-        (self.ledger, self.leaders, self.replicas) = Default::default();
+        (self.ledger, self.leaders, self.replicas, self.moves) = Default::default();
     }
 
     /// Compares the logs of all nodes, and the state of replicas at the same index.

@@ -401,6 +401,13 @@ impl SimNode {
         }
     }
 
+    /// A replica in the engine that this process does not host.
+    pub fn orphan(&self) -> Option<ShardId> {
+        let table = self.table();
+        let is_hosted = |shard: &ShardId| table.shards.get(shard).is_some_and(|handle| handle.local.is_some());
+        self.store.replicas().iter().map(|replica| replica.shard()).find(|shard| !is_hosted(shard))
+    }
+
     /// Whether no replica here is damaged.
     pub fn is_intact(&self) -> bool {
         self.quarantined.is_empty()

@@ -261,13 +261,13 @@ impl World {
         }
     }
 
-    /// Passes an observation to the invariants.
     fn rebuild_begins(&mut self, id: NodeId) {
         if let Some(slot) = self.nodes.get_mut(&id) {
             slot.doom = slot.doom_in_rebuild.take().or(slot.doom);
         }
     }
 
+    /// Passes an observation to the invariants.
     fn see(&mut self, id: NodeId, seen: Seen) {
         match &seen {
             Seen::Committed(_, entries) => entries.iter().for_each(|entry| self.mix(entry.digest())),
@@ -302,6 +302,10 @@ impl World {
     }
 
     pub(super) fn send(&mut self, from: NodeId, to: NodeId, message: Box<PeerMessage>) {
+        if let PeerMessage::Raft { shard, message } = &*message {
+            let checked = self.invariants.sent(*shard, message);
+            self.require(checked);
+        }
         let Some(incarnation) = self.nodes.get(&to).filter(|s| s.process.is_some()).map(|s| s.incarnation) else {
             return;
         };

@@ -132,9 +132,10 @@ impl Machines {
             return Some(format!("shard {id} is being merged"));
         }
         let unwanted = |(id, slot): (&NodeId, &Slot)| {
-            let table = slot.process.as_ref()?.table();
-            let left = table.shards.values().find(|handle| handle.local.is_some() && !map.hosts(*id, handle.id))?;
-            Some(format!("{id} still has a replica of {}", left.id))
+            let process = slot.process.as_ref()?;
+            let table = process.table();
+            let left = table.shards.values().find(|handle| handle.local.is_some() && !map.hosts(*id, handle.id));
+            Some(format!("{id} still has a replica of {}", left.map(|handle| handle.id).or_else(|| process.orphan())?))
         };
         let rules = Rules::default();
         let next = || plan(&map, &BTreeMap::new(), &rules).into_iter().next().map(|step| step.reason);
