@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 
 from e2e.bullmq import PACKAGES, SHOP
-from e2e.harness import proc
+from e2e.harness import cgroups, proc
 from e2e.harness.confined import Confined
 from e2e.harness.nodes import Nodes
 from e2e.harness.resp import Connection, ask
@@ -130,8 +130,7 @@ class Throttled(Confined):
 
     def __init__(self, nodes: int) -> None:
         super().__init__({**SETTINGS, "workers": 1, "io_threads": 1}, nodes=nodes)
-        v1 = {"cpu.cfs_period_us": CPU_PERIOD_US, "cpu.cfs_quota_us": CPU_QUOTA_US}
-        self.confine("cpu", v1, {"cpu.max": f"{CPU_QUOTA_US} {CPU_PERIOD_US}"})
+        self.confine("cpu", *cgroups.cpu_quota(CPU_QUOTA_US, CPU_PERIOD_US))
 
     def sets_per_second(self) -> float:
         ports = [node.redis for node in self.nodes]

@@ -6,7 +6,7 @@ import time
 
 from e2e.harness import cluster, proc
 
-from . import audit, backups, cold, coordination, discovery, encryption, generators, grown, hot, large, patterns, privacy, reads, replica, scaling, sessions, sites, structures, telemetry, tenant_cost, tenants, tls, zookeeper
+from . import audit, backups, cold, coordination, discovery, encryption, generators, grown, hot, large, patterns, privacy, reads, replica, scaling, sessions, sites, structures, telemetry, tenant_cost, tenants, throttled, tls, zookeeper
 from .cpu import cpu_share
 from .generators import redis_benchmark
 from .results import Result, rates, rate
@@ -198,6 +198,7 @@ ROWS = {
     "idle": idle,
     "reopen": reopen,
     "hot": hot.rows,
+    "get-throttled": throttled.rows,
     "grown": grown.requests,
     "grown-nodes": grown.scaling,
     "resize": grown.growing,

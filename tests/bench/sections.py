@@ -17,6 +17,7 @@ from .valkey import valkey_program
 
 # The sections after those of the speed table.
 SECTIONS = [
+    page.Section("throttled", ("get-throttled",), HEADINGS),
     page.Section(
         "discovery", ("registry-writes", "registry-reads", "registry-blocking", "registry-checks", "sessions"), HEADINGS
     ),
@@ -36,7 +37,7 @@ MEASURED_ONCE: tuple[str, ...] = ("memory", "idle", "reopen", "delete", "backups
 MEASURED_ONCE += ("patterns", "cold", "reclaim", "resize", "scaling", "zookeeper-growth")
 # The programs that each row compares with.
 PEERS = {
-    "Valkey": table.ROWS,
+    "Valkey": (*table.ROWS, "get-throttled"),
     "redis-server": ("memory", "reopen", "structures", "depth", "delete"),
     "etcd": (*table.ROWS, "reopen", "coordination", "scaling"),
     "Consul": ("registry-writes", "registry-reads", "registry-blocking", "registry-checks", "scaling"),
