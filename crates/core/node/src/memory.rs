@@ -4,7 +4,10 @@
 //! asks [`MemoryBudget::is_exhausted`] first, and waits or refuses. The budget is therefore exceeded by at most one piece of work per
 //! admitting thread, and a request larger than the whole budget still runs, alone.
 //!
-//! Invariant: used = the sum of all live reservations.
+//! A request that waits for admission, or for its sender, is *parked*. Waiting for it would not help, so parked bytes keep no work
+//! waiting until they exceed the limit by themselves.
+//!
+//! Invariant: used = the sum of all live reservations, and parked = the sum of their parked parts.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
@@ -23,6 +26,8 @@ pub struct MemoryBudget {
     used: AtomicUsize,
     /// The part of `used` that is replies which sockets have not taken yet.
     unread: AtomicUsize,
+    /// The part of `used` that is parked requests.
+    parked: AtomicUsize,
     under_pressure: AtomicBool,
 }
 
@@ -41,6 +46,7 @@ impl MemoryBudget {
             limit,
             used: AtomicUsize::new(0),
             unread: AtomicUsize::new(0),
+            parked: AtomicUsize::new(0),
             under_pressure: AtomicBool::new(false),
         }
     }
@@ -59,12 +65,7 @@ impl MemoryBudget {
 
     /// Notes that a client's unread replies have changed in size.
     pub fn resize_unread(&self, before: usize, after: usize) {
-        let [before, after] = [before, after].map(|bytes| bytes / GRANULE_BYTES * GRANULE_BYTES);
-        if after > before {
-            self.unread.fetch_add(after - before, Relaxed);
-        } else if after < before {
-            self.unread.fetch_sub(before - after, Relaxed);
-        }
+        adjust(&self.unread, rounded(before), rounded(after));
     }
 
     /// The bytes that closing slow clients would free, up to the limit. Work that cannot wait for that is not refused because of them.
@@ -93,8 +94,20 @@ impl MemoryBudget {
     /// The same for a caller that holds `own` bytes, and must not wait for itself.
     #[must_use]
     pub fn is_exhausted_without(&self, own: usize) -> bool {
-        let others = self.used().saturating_sub(own);
-        others >= self.limit || (others >= LARGE_BYTES && self.under_pressure.load(Relaxed))
+        let (others, parked) = (self.used().saturating_sub(own), self.parked.load(Relaxed));
+        self.leaves_no_room(others.saturating_sub(parked))
+            || others.saturating_sub(parked.min(self.limit)) >= self.limit
+    }
+
+    /// Whether a parked request of `own` bytes must be admitted again before it grows. Other parked requests count, or together they
+    /// would outgrow the limit, and then wait for each other.
+    #[must_use]
+    pub fn is_crowded_without(&self, own: usize) -> bool {
+        self.leaves_no_room(self.used().saturating_sub(own))
+    }
+
+    fn leaves_no_room(&self, bytes: usize) -> bool {
+        bytes >= self.limit || (bytes >= LARGE_BYTES && self.under_pressure.load(Relaxed))
     }
 
     /// Whether large work that is already under way has to be refused, too.
@@ -106,9 +119,25 @@ impl MemoryBudget {
     /// Reserves `bytes` until the result is dropped.
     #[must_use]
     pub fn reserve(self: &Arc<Self>, bytes: usize) -> Reservation {
-        let mut reservation = Reservation { budget: self.clone(), bytes: 0 };
+        let mut reservation = Reservation { budget: self.clone(), bytes: 0, parked: 0 };
         reservation.resize(bytes);
         reservation
+    }
+}
+
+#[inline]
+fn rounded(bytes: usize) -> usize {
+    bytes / GRANULE_BYTES * GRANULE_BYTES
+}
+
+/// Changes one holder's part of a sum.
+#[inline]
+fn adjust(sum: &AtomicUsize, before: usize, after: usize) {
+    if after > before {
+        sum.fetch_add(after - before, Relaxed);
+    } else if after < before {
+        let total = sum.fetch_sub(before - after, Relaxed);
+        assert!(total >= before, "a budget counts every holder");
     }
 }
 
@@ -117,6 +146,7 @@ impl MemoryBudget {
 pub struct Reservation {
     budget: Arc<MemoryBudget>,
     bytes: usize,
+    parked: usize,
 }
 
 impl Reservation {
@@ -132,16 +162,22 @@ impl Reservation {
         &self.budget
     }
 
+    /// The part of it that can keep work waiting.
+    #[must_use]
+    pub fn blocking_bytes(&self) -> usize {
+        self.bytes - self.parked.min(self.budget.limit)
+    }
+
     /// Sets its size.
     pub fn resize(&mut self, bytes: usize) {
-        let bytes = bytes / GRANULE_BYTES * GRANULE_BYTES;
-        if bytes > self.bytes {
-            self.budget.used.fetch_add(bytes - self.bytes, Relaxed);
-        } else if bytes < self.bytes {
-            let before = self.budget.used.fetch_sub(self.bytes - bytes, Relaxed);
-            assert!(before >= self.bytes, "a budget counts every reservation");
-        }
-        self.bytes = bytes;
+        self.resize_with_parked(bytes, 0);
+    }
+
+    /// Sets its size, of which `parked` bytes belong to a parked request.
+    pub fn resize_with_parked(&mut self, bytes: usize, parked: usize) {
+        let (bytes, parked) = (rounded(bytes), rounded(parked.min(bytes)));
+        adjust(&self.budget.used, std::mem::replace(&mut self.bytes, bytes), bytes);
+        adjust(&self.budget.parked, std::mem::replace(&mut self.parked, parked), parked);
     }
 }
 
@@ -183,6 +219,20 @@ mod tests {
         assert!(budget.refuses_without(0));
         budget.resize_unread(20 * MIB, 0);
         assert_eq!(budget.reclaimable(), 0);
+    }
+
+    #[test]
+    fn parked_requests_keep_work_waiting_only_at_twice_the_limit() {
+        let budget = Arc::new(MemoryBudget::new(10 * MIB));
+        let mut parked = budget.reserve(0);
+        budget.set_pressure(true);
+        parked.resize_with_parked(19 * MIB, 19 * MIB);
+        assert!(!budget.is_exhausted() && budget.is_crowded_without(0));
+        parked.resize_with_parked(30 * MIB, 30 * MIB);
+        assert!(budget.is_exhausted());
+        assert!(!budget.is_exhausted_without(parked.blocking_bytes()), "nobody waits for itself");
+        parked.resize(MIB);
+        assert!(budget.is_exhausted(), "it runs");
     }
 
     #[test]

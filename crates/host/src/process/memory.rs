@@ -15,7 +15,7 @@
 
 use crate::backlog::{Backlogs, Pressure};
 use crate::{Node, clock};
-use node::{LARGE_BYTES, MemoryBudget};
+use node::MemoryBudget;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
@@ -35,9 +35,6 @@ const IDLE_INTERVAL: Duration = Duration::from_millis(250);
 /// Work is overdue when it has lacked memory for this part (1/n) of `timeouts.busy`.
 const OVERDUE_PART: u32 = 3;
 
-/// A waiting request holds at most this much: its connection stops reading once the request is known to be large.
-const WAITING_REQUEST_BYTES: usize = 2 * LARGE_BYTES;
-
 /// The node's memory budget, and the queue of large work that waits for it.
 pub struct Memory {
     /// The part for requests and replies.
@@ -52,8 +49,6 @@ pub struct Memory {
     queue: tokio::sync::Mutex<()>,
     /// The same for requests, which also wait for the engine, and must not hold up reads meanwhile.
     request_queue: tokio::sync::Mutex<()>,
-    /// What waiting requests have received. No work waits or is refused for these bytes, because only admission frees them.
-    waiting: Arc<MemoryBudget>,
     /// Each overdue waiter holds a clone.
     overdue: Arc<()>,
     is_critical: AtomicBool,
@@ -72,7 +67,6 @@ impl Memory {
             busy_timeout,
             queue: tokio::sync::Mutex::default(),
             request_queue: tokio::sync::Mutex::default(),
-            waiting: Arc::default(),
             overdue: Arc::default(),
             is_critical: AtomicBool::new(false),
             cache_bytes: AtomicUsize::new(cache_bytes(&config, 0)),
@@ -90,15 +84,10 @@ impl Memory {
         // Also before the first look: the waiter before this one has yet to reserve.
         loop {
             tokio::time::sleep(WAIT_POLL).await;
-            if !self.is_exhausted_without(own) {
+            if !self.budget.is_exhausted_without(own) {
                 return;
             }
         }
-    }
-
-    /// Whether other work that is under way leaves no room.
-    fn is_exhausted_without(&self, own: usize) -> bool {
-        self.budget.is_exhausted_without(own + self.waiting.used())
     }
 
     /// Whether large work that cannot wait has to be refused, for a caller that holds `own` bytes.
@@ -108,7 +97,7 @@ impl Memory {
 
     /// The same for a large reply. Unread replies count against it, because it may become one of them.
     pub fn must_refuse_reply(&self, own: usize) -> bool {
-        self.budget.is_overdrawn_without(own) || (self.is_critical() && self.is_exhausted_without(own))
+        self.budget.is_overdrawn_without(own) || (self.is_critical() && self.budget.is_exhausted_without(own))
     }
 
     /// Whether a reply that cannot wait any longer may exceed the share for requests, without getting other work refused.
@@ -157,11 +146,10 @@ impl Memory {
     /// Waits until a large request may be received. It is probably a write, so it waits for the engine here rather than
     /// in its shard's queue, where it would delay other requests.
     pub async fn request_permit(&self, own: usize) {
-        let received = self.waiting.reserve(own.min(WAITING_REQUEST_BYTES));
         let turn = async {
             let _first = self.request_queue.lock().await;
             loop {
-                self.turn(own - received.bytes()).await;
+                self.turn(own).await;
                 if !self.store.is_backlogged() {
                     return;
                 }

@@ -1,6 +1,6 @@
 //! Large requests wait for the memory of running work, and never for that of waiting requests.
 
-use crate::harness::{Cluster, eventually};
+use crate::harness::{Cluster, eventually, show};
 use std::io::Write as _;
 
 const MIB: usize = 1 << 20;
@@ -34,6 +34,30 @@ fn far_above_the_budget_waiting_requests_neither_block_nor_refuse_each_other() {
         eventually("the requests wait", || memory.budget.used() > MIB + (CLIENTS - 1) * node::LARGE_BYTES);
         drop(running);
         assert_eq!(writes.map(|write| write.join().unwrap()), ["+OK"; CLIENTS]);
+    });
+}
+
+#[test]
+fn above_the_budget_stalled_senders_block_nobody_and_wait_their_turn_when_they_resume() {
+    const STALLED: usize = 6;
+    let cluster = Cluster::start(1, &[("timeouts.busy", "30s"), ("limits.memory.total", "128MiB")]);
+    let memory = &cluster.nodes[0].as_ref().unwrap().node().memory;
+    let _resident = std::hint::black_box(vec![1u8; 160 * MIB]);
+    eventually("the node is far above its budget", || memory.is_critical());
+    let request = format!("*3\r\n$3\r\nSET\r\n$1\r\nh\r\n${}\r\n{}\r\n", 4 * MIB, "v".repeat(4 * MIB));
+    let (head, rest) = request.as_bytes().split_at(100_000);
+    let mut stalled = [(); STALLED].map(|()| cluster.client(0));
+    stalled.iter_mut().for_each(|client| client.stream.write_all(head).unwrap());
+    eventually("they have arrived", || memory.budget.used() >= STALLED * node::LARGE_BYTES);
+    assert_eq!(cluster.client(0).say(&format!("SET key {}", "v".repeat(MIB))), "+OK");
+    std::thread::scope(|scope| {
+        let resumed = stalled.map(|mut client| {
+            scope.spawn(move || {
+                client.stream.write_all(rest).unwrap();
+                show(&client.next().unwrap())
+            })
+        });
+        assert_eq!(resumed.map(|write| write.join().unwrap()), ["+OK"; STALLED]);
     });
 }
 

@@ -166,7 +166,7 @@ impl<S: Shell> Connection<S> {
             self.end_timed_wait();
         }
         if is_due(self.admission.deadline()) {
-            self.admission.review(self.activity.received, time);
+            self.admission.review(self.input.len(), time);
         }
         if is_due(self.drain_until) {
             self.begin_closing();

@@ -3,6 +3,8 @@
 //! A request is admitted when its first `LARGE_BYTES` have arrived, so a length that is only claimed takes nothing. Without memory the
 //! socket is not read until the request leaves the wait queue. If that takes longer than `timeouts.busy`, the request is
 //! answered with `BUSY` and dropped as it arrives, and the connection goes on.
+//!
+//! A slow sender loses its reservation, and its request is parked. If that grows while memory is short, it waits in the queue again.
 
 use super::{Connection, Delivery, Demand, Effect, ReplyOptions, Shell};
 use command::{Fault, Reply};
@@ -21,8 +23,8 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
 pub(super) enum Admission {
     /// It is not large so far.
     Small,
-    /// It is in the wait queue for memory.
-    Waiting,
+    /// It is in the wait queue for memory, perhaps after an earlier admission.
+    Waiting { was_admitted: bool },
     /// It is being read, at first with memory reserved for the rest of its current word.
     Admitted(Option<Reserved>),
 }
@@ -32,8 +34,8 @@ pub(super) enum Admission {
 pub(super) struct Reserved {
     until: Mono,
     review_at: Mono,
-    /// All bytes that the connection had received at the last review.
-    received: u64,
+    /// The bytes of the request that had arrived at the last review.
+    received: usize,
 }
 
 impl Admission {
@@ -45,7 +47,7 @@ impl Admission {
 
     #[inline]
     pub(super) fn is_waiting(&self) -> bool {
-        matches!(self, Admission::Waiting)
+        matches!(self, Admission::Waiting { .. })
     }
 
     /// When that reservation is reviewed next.
@@ -54,10 +56,10 @@ impl Admission {
         if let Admission::Admitted(Some(reserved)) = self { Some(reserved.review_at) } else { None }
     }
 
-    /// Ends the reservation if its time is over or the sender has stalled. The connection has `received` so many bytes in all.
-    pub(super) fn review(&mut self, received: u64, now: Mono) {
+    /// Ends the reservation if its time is over or the sender has stalled. `received` bytes of the request have arrived.
+    pub(super) fn review(&mut self, received: usize, now: Mono) {
         if let Admission::Admitted(reserved) = self {
-            let lasts = |before: &Reserved| now < before.until && received - before.received >= LARGE_BYTES as u64;
+            let lasts = |before: &Reserved| now < before.until && received >= before.received + LARGE_BYTES;
             let renew = |before| Reserved { review_at: now + PROGRESS_INTERVAL, received, ..before };
             *reserved = reserved.filter(lasts).map(renew);
         }
@@ -93,26 +95,34 @@ impl<S: Shell> Connection<S> {
                 }
                 self.reserve_request();
             }
-            Admission::Small => {
-                // The bytes just received count as its own too, or the request would wait for itself.
-                self.account();
-                self.effects.push(Effect::AwaitMemory(Some(self.memory.bytes())));
-                self.admission = Admission::Waiting;
-            }
+            Admission::Small => self.await_memory(false),
+            Admission::Admitted(None) if self.must_wait_again() => self.await_memory(true),
             // A request of many words grows beyond its reservation.
-            Admission::Admitted(_) if self.is_unforeseen() => {
+            Admission::Admitted(_) if self.has_grown() && self.shell.lacks_memory(Demand::GrownRequest, own) => {
                 self.refuse_request();
                 return true;
             }
-            Admission::Waiting | Admission::Admitted(_) => {}
+            Admission::Waiting { .. } | Admission::Admitted(_) => {}
         }
         false
     }
 
-    /// Whether the request has outgrown what was reserved for it while the node is short of memory.
-    fn is_unforeseen(&self) -> bool {
+    /// Whether the request has outgrown what was reserved for it.
+    fn has_grown(&self) -> bool {
         self.held_bytes() > self.memory.bytes() + LARGE_BYTES
-            && self.shell.lacks_memory(Demand::GrownRequest, self.memory.bytes())
+    }
+
+    /// Whether a parked request goes on while memory is short. One of a large transaction does not wait, as at its admission.
+    fn must_wait_again(&self) -> bool {
+        self.has_grown()
+            && self.state.queued_bytes() < LARGE_BYTES
+            && self.memory.budget().is_crowded_without(self.memory.bytes())
+    }
+
+    fn await_memory(&mut self, was_admitted: bool) {
+        self.admission = Admission::Waiting { was_admitted };
+        self.account();
+        self.effects.push(Effect::AwaitMemory(Some(self.memory.blocking_bytes())));
     }
 
     pub(super) fn end_memory_wait(&mut self, is_granted: bool) {
@@ -125,7 +135,7 @@ impl<S: Shell> Connection<S> {
 
     /// Admits the request, and reserves at once for its current word, which would otherwise count as unforeseen growth.
     fn reserve_request(&mut self) {
-        let (now, received) = (self.shell.now(), self.activity.received);
+        let (now, received) = (self.shell.now(), self.input.len());
         let reserved = Reserved { until: now + RESERVATION_TIME, review_at: now + PROGRESS_INTERVAL, received };
         self.admission = Admission::Admitted(Some(reserved));
         self.account();
@@ -143,13 +153,21 @@ impl<S: Shell> Connection<S> {
 
     /// Brings the reservation up to date.
     pub(super) fn account(&mut self) {
-        self.memory.resize(self.held_bytes());
+        let is_parked = matches!(self.admission, Admission::Waiting { .. } | Admission::Admitted(None));
+        self.memory.resize_with_parked(self.held_bytes(), if is_parked { self.input_bytes() } else { 0 });
+    }
+
+    /// The memory of the request that is being received. From its admission on, that includes the copies that it will need.
+    fn input_bytes(&self) -> usize {
+        match self.admission {
+            Admission::Small | Admission::Waiting { was_admitted: false } => self.input.len(),
+            Admission::Waiting { was_admitted: true } | Admission::Admitted(None) => self.input.len() * WRITE_COPIES,
+            Admission::Admitted(Some(_)) => (self.input.len() + self.decoder.bytes_wanted(&self.input)) * WRITE_COPIES,
+        }
     }
 
     fn held_bytes(&self) -> usize {
-        let reserved = if self.admission.is_reserved() { self.decoder.bytes_wanted(&self.input) } else { 0 };
-        let copies = if matches!(self.admission, Admission::Admitted(_)) { WRITE_COPIES } else { 1 };
-        let requests = (self.input.len() + reserved) * copies
+        let requests = self.input_bytes()
             + self.run.bytes()
             + self.in_flight.bytes * WRITE_COPIES
             + self.state.queued_bytes() * WRITE_COPIES;
@@ -184,5 +202,26 @@ impl<S: Shell> Connection<S> {
         let lacks_memory =
             || self.shell.lacks_memory(Demand::Reply, own) || (has_backlog && memory.budget().is_exhausted());
         self.pipeline.is_read(delivery.slot) && (exceeds_limit || (!delivery.is_admitted && lacks_memory()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The number of reviews that a reservation survives, if so many bytes arrive between two.
+    fn reviews_survived(bytes: usize) -> u32 {
+        let reserved = Reserved { until: Mono(0) + RESERVATION_TIME, review_at: Mono(0), received: LARGE_BYTES };
+        let mut admission = Admission::Admitted(Some(reserved));
+        let survives = |review: &u32| {
+            admission.review(LARGE_BYTES + bytes * *review as usize, Mono(0) + PROGRESS_INTERVAL * *review);
+            admission.is_reserved()
+        };
+        (1..).take_while(survives).last().unwrap_or(0)
+    }
+
+    #[test]
+    fn a_reservation_lasts_while_its_sender_makes_progress_and_for_a_limited_time() {
+        assert_eq!([0, LARGE_BYTES - 1, LARGE_BYTES].map(reviews_survived), [0, 0, 7]);
     }
 }

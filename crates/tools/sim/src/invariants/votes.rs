@@ -29,9 +29,9 @@ impl Votes {
         for record in &set.records {
             match record {
                 Record::HardState { shard, state } => {
-                    drop(self.synced.insert((*shard, node), (state.term, state.vote)))
+                    self.synced.insert((*shard, node), (state.term, state.vote));
                 }
-                Record::Remove { shard } => drop(self.synced.remove(&(*shard, node))),
+                Record::Remove { shard } => _ = self.synced.remove(&(*shard, node)),
                 Record::Entries { .. } | Record::Start { .. } => {}
             }
         }
