@@ -19,7 +19,7 @@ jobs:
     runs-on: ubuntu-24.04
     container:
       # Debian 12: the packages that the tests compare with are Debian's.
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # The tests kill supervisors, whose children need a parent that reaps them.
       options: --init
     timeout-minutes: 90

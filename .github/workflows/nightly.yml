@@ -15,7 +15,7 @@ concurrency:
 jobs:
   plan:
     runs-on: ubuntu-24.04
-    container: rust:1.95-bookworm
+    container: rust:1.100-bookworm
     timeout-minutes: 15
     outputs:
       jobs: ${{ steps.plan.outputs.jobs }}
@@ -37,7 +37,7 @@ jobs:
         include: ${{ fromJSON(needs.plan.outputs.jobs) }}
     runs-on: ubuntu-24.04
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # Only parts that mount file systems, or create namespaces or control groups, get a privileged container.
       options: --init --ulimit nofile=65536 ${{ matrix.privileged && '--privileged --cgroupns host' || '' }}
       # A Docker engine inside the container cannot keep its layers on an overlay file system.

@@ -26,7 +26,7 @@ jobs:
     runs-on: ${{ matrix.runner }}
     # Debian 12, whose glibc is older than the runner's and is the image's.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # Reaps the processes of the training clusters.
       options: --init
     timeout-minutes: 120

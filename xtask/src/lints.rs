@@ -13,26 +13,21 @@ pub fn format() -> Outcome {
     execute(&mut cargo("fmt --all -- --check --files-with-diff"))
 }
 
-/// Clippy has no finding in any target, including those of the fuzzer. It checks them for macOS, which no build does.
+/// Clippy has no finding in any target, including those of the fuzzer.
 pub fn clippy() -> Outcome {
-    run_clippy(portability::for_macos(&mut pinned_clippy("--workspace --features polder-fuzz/targets")))
+    run_clippy(&mut clippy_command())
 }
 
-/// The same for this machine, in the only crate whose code depends on the operating system.
-pub fn clippy_of_platform() -> Outcome {
-    run_clippy(&mut pinned_clippy("--package platform"))
+/// The same for macOS, which no build covers.
+pub fn clippy_for_macos() -> Outcome {
+    run_clippy(portability::for_macos(&mut clippy_command()))
 }
 
-fn pinned_clippy(selection: &str) -> Command {
-    let program = |name| conda::CLIPPY.program(name);
-    let words = format!("clippy --locked --all-targets --keep-going --quiet {selection}");
-    let mut clippy = command(&program("cargo-clippy").to_string_lossy(), words.split(' '));
-    clippy
-        .env("CARGO", program("cargo"))
-        .env("RUSTC", program("rustc"))
-        .env("CARGO_TARGET_DIR", target().join("clippy"));
-    // These name the libraries of the toolchain that runs this program.
-    clippy.env_remove("LD_LIBRARY_PATH").env_remove("RUSTUP_TOOLCHAIN");
+fn clippy_command() -> Command {
+    let mut clippy =
+        cargo("clippy --locked --workspace --all-targets --features polder-fuzz/targets --keep-going --quiet");
+    // It runs beside other builds, and would wait for the lock of their folder.
+    clippy.env("CARGO_TARGET_DIR", target().join("clippy"));
     clippy
 }
 

@@ -7,7 +7,8 @@ use crate::shell::{Outcome, cargo, command, execute_quoting, output, root};
 use std::path::Path;
 use std::process::Command;
 
-const APPLE: &str = "aarch64-apple-darwin";
+/// The target of Apple silicon.
+pub const APPLE: &str = "aarch64-apple-darwin";
 /// The newest glibc that the binary may need: that of RHEL 9 and Amazon Linux 2023.
 const GLIBC_MAX: [u32; 2] = [2, 34];
 

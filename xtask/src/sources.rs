@@ -175,7 +175,7 @@ mod tests {
         let crates = root().join("crates");
         let mut files = rust_files(&crates).unwrap();
         files.retain(|file| !file.starts_with(crates.join("base/platform")));
-        // A test may be ignored on a system, but is compiled for all: Clippy checks it for one only.
+        // A test may be ignored on a system, but is compiled for all: the gate checks it for one only.
         let compiles_everywhere = |line: &str| line.contains("ignore = ") || line.contains("cfg!(");
         files.retain(|file| {
             let text = fs::read_to_string(file).unwrap();

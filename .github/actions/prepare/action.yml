@@ -8,6 +8,9 @@ runs:
       shell: bash
     - run: rustup component add rustfmt clippy
       shell: bash
+    - uses: actions/setup-node@v5
+      with:
+        node-version: 26
     - uses: mamba-org/setup-micromamba@d7c9bd84e824b79d2af72a2d4196c7f4300d3476 # v3.0.0
       with:
         init-shell: none

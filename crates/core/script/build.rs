@@ -5,6 +5,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::{env, fs};
 
+// A dependency only for its C source, which `find_source` locates.
+use lua_src as _;
+
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
 /// A file, a text that occurs in it once, and its replacement.

@@ -35,7 +35,7 @@ mod tests {
 
     #[test]
     fn a_pause_is_not_cpu_time() {
-        let after_pause = Mono(0) + Duration::from_secs(86_400);
+        let after_pause = Mono(0) + Duration::from_hours(24);
         assert!(Duration::from_nanos(spent_ns(Mono(0), after_pause)) <= platform::thread_cpu_time());
         assert_eq!(spent_ns(after_pause, after_pause + Duration::from_micros(30)), 30_000);
     }

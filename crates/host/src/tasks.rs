@@ -28,7 +28,7 @@ use tokio::task::JoinHandle;
 const RESTART_PAUSE_MIN: Duration = Duration::from_secs(1);
 const RESTART_PAUSE_MAX: Duration = Duration::from_secs(60);
 /// How long a panic keeps its alert firing.
-const REPORTED_FOR: Duration = Duration::from_secs(15 * 60);
+const REPORTED_FOR: Duration = Duration::from_mins(15);
 
 /// The panics of this process by task: their number, and the time of the latest.
 static PANICS: Mutex<BTreeMap<&str, (u64, Mono)>> = Mutex::new(BTreeMap::new());

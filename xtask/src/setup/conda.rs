@@ -7,7 +7,6 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::Stdio;
 
-pub const CLIPPY: Package = Package { folder: "rust-clippy", spec: "rust==1.96.0 rust-std-aarch64-apple-darwin" };
 pub const COMPOSE: Package = Package { folder: "compose-2.40", spec: "docker-compose==2.40.1" };
 pub const CONSUL: Package = Package { folder: "consul-1.7", spec: "consul==1.7.3" };
 pub const COREDNS: Package = Package { folder: "coredns-1.8", spec: "coredns==1.8.4" };

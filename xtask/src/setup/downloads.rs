@@ -170,8 +170,22 @@ pub fn later_etcd() -> Outcome {
     execute(command(&find_python()?, options).arg(cache().join("etcd-3.5")))
 }
 
+/// The oldest Node.js that the tests support, as in the `engines` of their packages.
+const NODE_MAJOR_MIN: u32 = 26;
+
+/// Checks what `node --version` has printed.
+fn check_node(printed: &str) -> Outcome {
+    let major = printed.trim_start_matches('v').split('.').next().and_then(|major| major.parse::<u32>().ok());
+    if major >= Some(NODE_MAJOR_MIN) {
+        return Ok(());
+    }
+    let found = if printed.is_empty() { "none" } else { printed.trim() };
+    Err(format!("the tests need Node.js {NODE_MAJOR_MIN} or newer with npm in PATH, and found {found}"))
+}
+
 /// The npm packages of a folder in `tests`, as its lock file pins them.
 pub fn npm_packages(name: &str) -> Outcome {
+    check_node(&output(&mut command("node", ["--version"])).unwrap_or_default())?;
     let (source, folder) = (root().join("tests").join(name), cache().join(name));
     let failed = |e: std::io::Error| format!("{}: {e}", folder.display());
     fs::create_dir_all(&folder).map_err(failed)?;
@@ -185,4 +199,16 @@ pub fn npm_packages(name: &str) -> Outcome {
     let options = ["ci", "--ignore-scripts", "--no-audit", "--no-fund", "--loglevel=error"];
     execute(command("npm", options).current_dir(&folder))?;
     fs::write(folder.join("installed"), lock).map_err(failed)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_old_or_missing_node_is_named() {
+        assert_eq!(["v26.0.0\n", "v100.1.0\n"].map(check_node), [Ok(()), Ok(())]);
+        assert!(check_node("v18.19.0\n").unwrap_err().ends_with("found v18.19.0"));
+        assert!(check_node("").unwrap_err().ends_with("found none"));
+    }
 }

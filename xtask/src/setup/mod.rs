@@ -136,8 +136,8 @@ pub enum Need {
     Actionlint,
     /// cosign from conda-forge, skopeo, and a registry to push to.
     ReleaseTools,
-    /// Clippy with the standard library for macOS, from conda-forge.
-    Clippy,
+    /// The standard library for macOS, from rustup.
+    MacosTarget,
     /// The oldest supported Rust, from conda-forge.
     OldestRust,
     /// `cargo deny`, from conda-forge.
@@ -295,7 +295,7 @@ fn provide(need: Need, profile: Profile) -> Outcome {
         Need::Actionlint => conda::ACTIONLINT.install().and_then(|()| conda::SHELLCHECK.install()),
         Need::ReleaseTools => conda::COSIGN.install(),
         Need::MdBook => conda::MDBOOK.install(),
-        Need::Clippy => conda::CLIPPY.install(),
+        Need::MacosTarget => execute(&mut command("rustup", ["target", "add", crate::portability::APPLE])),
         Need::OldestRust => conda::OLDEST_RUST.install(),
         Need::CargoDeny => conda::CARGO_DENY.install(),
         Need::CargoFuzz => require(is_installed("cargo-fuzz"), "run `cargo install --locked cargo-fuzz`"),

@@ -43,9 +43,6 @@ fn packages_of(need: Need) -> &'static [Package] {
             &[("docker-registry", "docker-registry"), ("dpkg-dev", "dpkg-shlibdeps"), ("skopeo", "skopeo")]
         }
         Need::Browser => &[("chromium", "chromium")],
-        Need::BullMq | Need::CloudStores | Need::SessionStores | Need::OidcProvider | Need::WebTools => {
-            &[("nodejs", "node"), ("npm", "npm")]
-        }
         Need::JobQueues => &[("ruby-sidekiq", "sidekiq")],
         Need::Patroni => &[("postgresql", "/usr/lib/postgresql")],
         Need::Kubernetes => &[("openssl", "openssl")],

@@ -109,13 +109,8 @@ pub fn named(name: &str) -> &'static Part {
 }
 
 /// Other names of parts.
-pub const ALIASES: &[(&str, &str)] = &[
-    ("macos", "clippy"),
-    ("build", "unit"),
-    ("fsync", "unit"),
-    ("unit-debug", "unit-fresh"),
-    ("suites-all", "suites"),
-];
+pub const ALIASES: &[(&str, &str)] =
+    &[("build", "unit"), ("fsync", "unit"), ("unit-debug", "unit-fresh"), ("suites-all", "suites")];
 
 #[rustfmt::skip]
 pub const PARTS: &[Part] = &[
@@ -128,8 +123,7 @@ pub const PARTS: &[Part] = &[
     gate("console-lint", Check(&[lints::console_types, lints::console_lints, lints::console_format]), &[WebTools],
         "types, lints and format of the console's files"),
     gate("workflows", Check(&[workflows::lint, workflows::commands]), &[Actionlint], "actionlint on the GitHub workflows"),
-    gate("clippy", Check(&[lints::clippy, lints::clippy_of_platform]), &[Clippy],
-        "lints of all Rust targets, which also type-check for Apple silicon").in_background(),
+    gate("clippy", Check(&[lints::clippy]), &[], "lints of all Rust targets").in_background(),
     gate("unit", Check(&[runners::rust_tests]), &[], "cargo test --workspace: the crates' tests, and the main job on the binary"),
     gate("sim", Check(&[runners::simulate_fixed_seeds]), &[], "the simulator's regression seeds, and a batch in which every kind of fault fires"),
     gate("glibc", Check(&[portability::glibc]), &[], "the binary runs with the glibc of RHEL 9"),
@@ -261,6 +255,7 @@ pub const PARTS: &[Part] = &[
 
     long("docs", Check(&[lints::documentation]), &[], "rustdoc without warnings"),
     long("deny", Check(&[lints::licences, lints::advisories]), &[CargoDeny], "licences and advisories of dependencies"),
+    long("macos", Check(&[lints::clippy_for_macos]), &[MacosTarget], "all Rust targets type-check for Apple silicon"),
     long("oldest-rust", Check(&[portability::oldest_rust]), &[OldestRust], "all Rust targets type-check with the oldest supported Rust"),
     long("unit-fresh", Check(&[runners::rust_tests_with_fresh_seed]), &[], "all Rust tests with a fresh seed for property tests"),
     long("sim-fresh", Check(&[runners::simulate_fresh_seeds]), &[], "the simulator with fresh seeds"),

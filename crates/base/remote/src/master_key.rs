@@ -143,7 +143,7 @@ fn read_small(path: &Path) -> std::io::Result<Vec<u8>> {
 /// The text of a file in UTF-8, or in UTF-16 with a byte order mark, as PowerShell writes it.
 fn decode_text(bytes: &[u8]) -> Option<String> {
     let utf16 = |rest: &[u8], unit: fn([u8; 2]) -> u16| {
-        let units: Vec<u16> = rest.chunks_exact(2).map(|pair| unit([pair[0], pair[1]])).collect();
+        let units: Vec<u16> = rest.as_chunks().0.iter().copied().map(unit).collect();
         String::from_utf16(&units).ok()
     };
     match bytes {

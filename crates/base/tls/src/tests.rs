@@ -6,7 +6,7 @@ use rustls::pki_types::UnixTime;
 use std::time::Duration;
 use stdx::WallMs;
 
-const HOUR: Duration = Duration::from_secs(3600);
+const HOUR: Duration = Duration::from_hours(1);
 
 fn authority() -> Authority {
     Authority::create(issue::Validity::from_now(HOUR).unwrap()).unwrap()

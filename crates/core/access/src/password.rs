@@ -33,8 +33,8 @@ impl Digest {
         if hex.len() != 2 * bytes.len() {
             return None;
         }
-        for (byte, pair) in bytes.iter_mut().zip(hex.chunks_exact(2)) {
-            *byte = digit(pair[0])? << 4 | digit(pair[1])?;
+        for (byte, &[high, low]) in bytes.iter_mut().zip(hex.as_chunks().0) {
+            *byte = digit(high)? << 4 | digit(low)?;
         }
         Some(Digest(bytes))
     }

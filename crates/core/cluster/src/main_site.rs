@@ -69,7 +69,7 @@ mod tests {
     /// The map after the steps for nodes that have been unreachable for so many seconds.
     fn planned(map: &ClusterMap, unreachable: &[(u64, u64)]) -> ClusterMap {
         let unreachable = unreachable.iter().map(|(node, seconds)| (*node, Duration::from_secs(*seconds))).collect();
-        let rules = Rules { repair_after: Duration::from_secs(3_600), ..Rules::default() };
+        let rules = Rules { repair_after: Duration::from_hours(1), ..Rules::default() };
         plan(map, &unreachable, &rules).into_iter().fold(map.clone(), |map, step| after(&map, step.order))
     }
 

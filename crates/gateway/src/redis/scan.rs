@@ -25,8 +25,8 @@ pub(crate) fn plan<'a>(
     table: &'a RouteTable,
 ) -> Option<(Vec<(&'a ShardHandle, Command)>, Pages)> {
     let cursor = u64::try_from(integer(&command.args[1])?).ok()?;
-    let count = match command.args[2..].chunks_exact(2).rfind(|option| option[0].eq_ignore_ascii_case(b"count")) {
-        Some(option) => usize::try_from(integer(&option[1])?).ok()?,
+    let count = match command.args[2..].as_chunks().0.iter().rfind(|[name, _]| name.eq_ignore_ascii_case(b"count")) {
+        Some([_, count]) => usize::try_from(integer(count)?).ok()?,
         None => COUNT_DEFAULT,
     };
     let shards = table.shards_of(namespace).map(|shard| (&**shard, u64::from(shard.slots().start) << 32));

@@ -45,10 +45,10 @@ const SCRIPT_TIME: &str = "busy-reply-threshold";
 /// Whether the arguments of a `CONFIG SET` have a valid memory limit, or a policy that evicts.
 pub(super) fn enables_eviction(pairs: &[bytes::Bytes]) -> bool {
     let parameters = PARAMETERS.iter().filter(|it| ["maxmemory", "maxmemory-policy"].contains(&it.name));
-    pairs.chunks_exact(2).any(|pair| {
-        let named = parameters.clone().find(|it| pair[0].eq_ignore_ascii_case(it.name.as_bytes()));
+    pairs.as_chunks().0.iter().any(|[name, value]| {
+        let named = parameters.clone().find(|it| name.eq_ignore_ascii_case(it.name.as_bytes()));
         // Their defaults turn eviction off.
-        named.is_some_and(|it| it.kind.check(&String::from_utf8_lossy(&pair[1]), "").is_ok_and(|new| new != it.default))
+        named.is_some_and(|it| it.kind.check(&String::from_utf8_lossy(value), "").is_ok_and(|new| new != it.default))
     })
 }
 
@@ -265,8 +265,8 @@ impl Settings {
         }
         let mut chosen: BTreeMap<&'static str, String> = BTreeMap::new();
         let current = self.values.read().clone();
-        for pair in pairs.chunks_exact(2) {
-            let (name, value) = (String::from_utf8_lossy(&pair[0]).to_lowercase(), String::from_utf8_lossy(&pair[1]));
+        for [name, value] in pairs.as_chunks().0 {
+            let (name, value) = (String::from_utf8_lossy(name).to_lowercase(), String::from_utf8_lossy(value));
             let known = PARAMETERS.iter().find(|p| p.name == name || p.alias == Some(name.as_str()));
             let Some(parameter) = known else {
                 return Err(error(format!("ERR Unknown option or number of arguments for CONFIG SET - '{name}'")));

@@ -16,7 +16,7 @@ use storage::log::LogReader;
 use storage::{Finding, Store};
 
 /// Damage is reported for at least this long: most repairs end before an operator could see it.
-const REPORTED_FOR: Duration = Duration::from_secs(15 * 60);
+const REPORTED_FOR: Duration = Duration::from_mins(15);
 
 /// What a node knows about its replicas beside their state.
 pub struct Replicas {

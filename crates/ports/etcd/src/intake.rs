@@ -159,7 +159,7 @@ impl<B> Intake<B> {
     /// Waits for more input, with `kept_bytes` charged to the budget. Ready with an error if the budget or the timeout runs out.
     fn wait(&mut self, kept_bytes: usize, cx: &mut Context<'_>) -> Poll<Status> {
         let more = kept_bytes.saturating_sub(self.taken_bytes);
-        if self.budget.free_bytes.fetch_update(Relaxed, Relaxed, |free| free.checked_sub(more)).is_err() {
+        if self.budget.free_bytes.try_update(Relaxed, Relaxed, |free| free.checked_sub(more)).is_err() {
             return Poll::Ready(of(Error::TooManyRequests));
         }
         self.taken_bytes += more;
@@ -267,7 +267,7 @@ mod tests {
 
     #[tokio::test]
     async fn halves_share_one_budget_and_whole_messages_need_none() {
-        let budget = budget(HALF.len(), Duration::from_secs(3600));
+        let budget = budget(HALF.len(), Duration::from_hours(1));
         let mut first = Box::pin(stalled_after(&[HALF], &budget).only_message());
         assert!(first.as_mut().now_or_never().is_none());
         let refused = stalled_after(&[HALF], &budget).message().await.unwrap_err();

@@ -22,7 +22,7 @@ const REQUEST_BYTES_MIN: u64 = 128;
 const DATA_BYTES_MAX: u64 = 1 << 40;
 const DURATION_MIN: Duration = Duration::from_millis(100);
 const TIMEOUT_MIN: Duration = Duration::from_millis(1);
-const TIME_MAX: Duration = Duration::from_secs(24 * 3_600);
+const TIME_MAX: Duration = Duration::from_hours(24);
 /// Connecting, loading and deleting are not measured, so a tight request timeout does not apply to them.
 const SETUP_TIMEOUT_MIN: Duration = Duration::from_secs(5);
 

@@ -32,8 +32,8 @@ impl InfoReply {
     }
 
     fn get(&self, name: &str) -> &Reply {
-        let is_named = |pair: &&[Reply]| matches!(&pair[0], Reply::Bulk(b) if b == name);
-        self.0.chunks_exact(2).find(is_named).map_or(&Reply::Null, |pair| &pair[1])
+        let is_named = |[field, _]: &&[Reply; 2]| matches!(field, Reply::Bulk(b) if b == name);
+        self.0.as_chunks().0.iter().find(is_named).map_or(&Reply::Null, |[_, value]| value)
     }
 
     /// The string under a name; empty if there is none.

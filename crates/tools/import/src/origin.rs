@@ -290,14 +290,14 @@ impl<'a> Origin<'a> {
             return keys.iter().try_for_each(|key| self.large(db, key, u64::MAX, to, refused));
         };
         let mut items = Vec::new();
-        for (key, replies) in keys.iter().zip(replies.chunks_exact(2)) {
-            let content = match &replies[0] {
+        for (key, [dump, expiry]) in keys.iter().zip(replies.as_chunks().0) {
+            let content = match dump {
                 // A new encoding of a known type can still be read with that type's commands.
                 Reply::Bulk(payload) if rdb::type_of(payload).is_some_and(|kind| rdb::shape(kind).is_none()) => {
                     self.large(db, key, payload.len() as u64, to, refused)?;
                     continue;
                 }
-                Reply::Bulk(payload) => Content::Whole(payload.clone(), self.expire_ms(&replies[1])?),
+                Reply::Bulk(payload) => Content::Whole(payload.clone(), self.expire_ms(expiry)?),
                 reply @ Reply::Error(_) => {
                     refused.push((db, (*key).clone(), Reason::Refused(error(reply))));
                     continue;

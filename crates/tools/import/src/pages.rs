@@ -115,7 +115,7 @@ impl<'c, 'a> Pages<'c, 'a> {
             return Ok(self.entries(items).unwrap_or_else(malformed));
         }
         let all = strings(items);
-        let pairs = || all.chunks_exact(2).map(|pair| (pair[0].clone(), pair[1].clone()));
+        let pairs = || all.as_chunks().0.iter().map(|[name, value]| (name.clone(), value.clone()));
         Ok(Page::Part(match self.kind {
             "list" => Value::List(self.unread(all)),
             "set" => Value::Set(all),

@@ -78,6 +78,8 @@ use std::process::ExitCode;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
+    // By default, freed memory stays resident for four seconds instead of one, and counts against a node's budget meanwhile.
+    mimalloc::option_set(mimalloc::sys::mi_option_arena_purge_mult, 1);
     match cli::parse() {
         Command::Dev(args) => dev::run(&args),
         Command::Init(args) => admin::show(args.json, init::run(&args)),

@@ -16,7 +16,7 @@ use std::{io, thread};
 /// Threads that fetch or delete objects together.
 const THREADS: usize = 8;
 /// An object is written again at this age. Lifecycle rules count in days.
-const REFRESH_AGE: Duration = Duration::from_secs(86_400);
+const REFRESH_AGE: Duration = Duration::from_hours(24);
 
 #[derive(Debug)]
 pub(super) struct Objects {

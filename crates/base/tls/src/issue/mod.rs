@@ -41,7 +41,7 @@ use time::OffsetDateTime;
 use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::ParsedExtension;
 
-const DAY: Duration = Duration::from_secs(86_400);
+const DAY: Duration = Duration::from_hours(24);
 /// The default lifetime of a CA.
 pub const CA_LIFETIME: Duration = DAY.saturating_mul(3650);
 /// The default lifetime of a node certificate. Apple's TLS clients refuse more than 825 days.
@@ -51,7 +51,7 @@ pub const CLIENT_LIFETIME: Duration = DAY.saturating_mul(365);
 /// The longest lifetime that can be asked for.
 const LIFETIME_MAX: Duration = DAY.saturating_mul(36_500);
 /// Certificates are valid from this long before they are issued, for machines whose clocks are behind.
-const BACKDATE: Duration = Duration::from_secs(3600);
+const BACKDATE: Duration = Duration::from_hours(1);
 /// In the subject of every certificate.
 const ORGANIZATION: &str = "Polder";
 /// RFC 5280's upper bound for a common name.

@@ -29,7 +29,7 @@ use std::time::Duration;
 /// The built-in namespace of the records.
 pub const NAMESPACE: &str = "idempotency";
 /// How long a record is kept after its claim.
-pub const RETENTION: Duration = Duration::from_secs(24 * 60 * 60);
+pub const RETENTION: Duration = Duration::from_hours(24);
 /// The largest response that is stored. Of a larger one, only the fact that the request finished is.
 pub const RESPONSE_BYTES_MAX: usize = 256 << 10;
 

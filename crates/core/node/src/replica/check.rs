@@ -43,7 +43,7 @@ pub struct CheckConfig {
 
 impl Default for CheckConfig {
     fn default() -> Self {
-        CheckConfig { interval: Duration::from_secs(24 * 3600), timeout: Duration::from_secs(30), span_bytes: 64 << 20 }
+        CheckConfig { interval: Duration::from_hours(24), timeout: Duration::from_secs(30), span_bytes: 64 << 20 }
     }
 }
 

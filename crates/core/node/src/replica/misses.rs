@@ -32,7 +32,7 @@ const SMALL_WORDS_MAX: usize = 8;
 /// How long all writes stay offloaded after one of them has missed.
 const COLD_WRITES: Duration = Duration::from_secs(10);
 /// How long large writes and background work stay offloaded after any miss.
-const COLD_DATA: Duration = Duration::from_secs(3_600);
+const COLD_DATA: Duration = Duration::from_hours(1);
 
 /// Until when a replica expects misses. `None` once that time has passed.
 pub struct MissHistory {

@@ -26,7 +26,7 @@ const STEP_US_MIN: u64 = 2_000_000;
 /// Forward steps within this many milliseconds are one correction.
 const CORRECTION_MS: u64 = 10_000;
 /// A step is reported for this long.
-const STEP_REPORTED_FOR: Duration = Duration::from_secs(3_600);
+const STEP_REPORTED_FOR: Duration = Duration::from_hours(1);
 
 /// How far a node can rely on its cluster time.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]

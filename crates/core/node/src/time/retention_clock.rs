@@ -4,9 +4,9 @@ use std::time::Duration;
 use stdx::{Mono, WallMs, WallOffset};
 
 /// A step is ignored for one to two of these periods.
-const PERIOD: Duration = Duration::from_secs(24 * 3_600);
+const PERIOD: Duration = Duration::from_hours(24);
 /// A node cannot tell whether the clocks stepped before its start. A longer wait would stop retention on nodes that restart daily.
-const STARTUP_WAIT: Duration = Duration::from_secs(3_600);
+const STARTUP_WAIT: Duration = Duration::from_hours(1);
 
 /// The lowest offset that the cluster time had in this period and the previous one.
 #[derive(Debug)]

@@ -97,7 +97,7 @@ fn retention_follows_only_a_step_that_lasts() {
     assert_eq!(members.clocks[0].status().retention, WallMs(0), "the clock may have been wrong from the start");
     let mut error_after = |hours, ahead_s| {
         for _ in 0..hours {
-            members.now = members.now + Duration::from_secs(3_600);
+            members.now = members.now + Duration::from_hours(1);
             members.run(&[ahead_s]);
         }
         let true_ms = WallOffset(TRUE_US).wall(members.now).0;

@@ -34,7 +34,7 @@ fn damage_of_the_engine_does_not_cost_the_only_log() {
     };
     let config = ConsensusConfig {
         raft: Config::new(NODE),
-        hibernate_after: Duration::from_secs(3600),
+        hibernate_after: Duration::from_hours(1),
         log_bytes_kept: 1 << 20,
         balance_interval: Duration::ZERO,
     };

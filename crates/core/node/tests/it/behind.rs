@@ -197,7 +197,7 @@ fn process(id: NodeId, kept_bytes: u64, rng: &mut Rng, now: Mono) -> Process {
     let handle = replicas[SHARD.0 as usize].handle.clone();
     let config = ConsensusConfig {
         raft: Config::new(id),
-        hibernate_after: Duration::from_secs(3600),
+        hibernate_after: Duration::from_hours(1),
         log_bytes_kept: kept_bytes * u64::from(SHARDS),
         balance_interval: Duration::ZERO,
     };

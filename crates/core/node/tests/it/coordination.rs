@@ -224,7 +224,7 @@ fn a_lease_never_ends_while_its_holder_could_not_renew_it() {
     assert_eq!(bench.renew(7), 10);
     bench.pass(9_000);
     // The process was stopped for an hour.
-    bench.now = bench.now + Duration::from_secs(3600);
+    bench.now = bench.now + Duration::from_hours(1);
     bench.pass(50);
     assert_eq!(bench.renew(7), 10, "it did not end meanwhile");
     // Another leader gives it its whole time again.

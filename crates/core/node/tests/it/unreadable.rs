@@ -44,7 +44,7 @@ fn restarted(harm: impl FnOnce(&MemDisk)) -> ConsensusSide<MemDisk> {
     };
     let config = ConsensusConfig {
         raft: Config::new(NodeId(1)),
-        hibernate_after: Duration::from_secs(3600),
+        hibernate_after: Duration::from_hours(1),
         log_bytes_kept: 1 << 20,
         balance_interval: Duration::ZERO,
     };

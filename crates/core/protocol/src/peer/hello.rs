@@ -283,7 +283,7 @@ impl Hello {
 fn put_refusal(body: &mut Vec<u8>, refused: Option<&Refused>) {
     let Some(Refused { is_final, why }) = refused else { return body.put_u8(0) };
     body.put_u8(if *is_final { REFUSED_FOR_GOOD } else { REFUSED_FOR_NOW });
-    let end = (0..=MAX_REFUSAL_BYTES).rev().find(|end| why.is_char_boundary(*end)).unwrap_or(0);
+    let end = why.floor_char_boundary(MAX_REFUSAL_BYTES);
     body.put_bytes(&why.as_bytes()[..end]);
 }
 

@@ -98,7 +98,7 @@ impl Default for Limits {
             lease_ttl_s_min: 2,
             leases: 1_000_000,
             keep_revisions: None,
-            keep_history: Some(Duration::from_secs(3600)),
+            keep_history: Some(Duration::from_hours(1)),
             recovery: 0,
         }
     }

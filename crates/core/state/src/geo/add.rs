@@ -40,9 +40,9 @@ pub(super) fn geoadd(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     if !triples.len().is_multiple_of(3) || triples.is_empty() || options.absent && options.present {
         return fail(SYNTAX);
     }
-    let entries = triples.chunks_exact(3).map(|triple| {
-        let cell = Cell::of(position_args(&triple[0], &triple[1])?, STEPS_MAX);
-        Ok((cell.bits() as f64, triple[2].clone()))
+    let entries = triples.as_chunks().0.iter().map(|[longitude, latitude, member]| {
+        let cell = Cell::of(position_args(longitude, latitude)?, STEPS_MAX);
+        Ok((cell.bits() as f64, member.clone()))
     });
     let entries = entries.collect::<Outcome<Vec<_>>>()?;
     add(ctx, &cmd.args[1], options, entries)

@@ -19,8 +19,8 @@ fn set_pairs(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome<i64> {
     cmd.args[2..].iter().step_by(2).try_for_each(|field| check_field(ctx.env, field))?;
     let mut hash = Writer::open(ctx, &cmd.args[1])?;
     let mut created = 0;
-    for pair in cmd.args[2..].chunks_exact(2) {
-        created += i64::from(hash.set(ctx, &pair[0], &pair[1])?);
+    for [field, value] in cmd.args[2..].as_chunks().0 {
+        created += i64::from(hash.set(ctx, field, value)?);
     }
     hash.commit(ctx, Event::hash("hset"))?;
     Ok(created)

@@ -269,14 +269,13 @@ pub(super) fn hsetex(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     let fields = fields(rest, 2, NO_FIELDS)?;
     fields.iter().step_by(2).try_for_each(|field| check_field(ctx.env, field))?;
     let mut hash = Writer::open(ctx, &cmd.args[1])?;
-    for pair in fields.chunks_exact(2) {
-        let found = hash.expiry(ctx, &pair[0])?.is_some();
+    for [field, _] in fields.as_chunks().0 {
+        let found = hash.expiry(ctx, field)?.is_some();
         if wanted.is_some_and(|wanted| found != wanted) {
             return Ok(UNMET);
         }
     }
-    for pair in fields.chunks_exact(2) {
-        let (field, value) = (&pair[0], &pair[1]);
+    for [field, value] in fields.as_chunks().0 {
         match expiry {
             Expiry::Keep => hash.edit(ctx, field, value)?,
             Expiry::Never => drop(hash.set(ctx, field, value)?),

@@ -21,10 +21,9 @@ fn murmur(bytes: &[u8]) -> u64 {
     const R: u32 = 47;
     let number = |b: &[u8]| b.iter().rev().fold(0, |n, byte| n << 8 | u64::from(*byte));
     let mut hash = SEED ^ (bytes.len() as u64).wrapping_mul(M);
-    let words = bytes.chunks_exact(8);
-    let rest = words.remainder();
+    let (words, rest) = bytes.as_chunks();
     for word in words {
-        let mut k = number(word).wrapping_mul(M);
+        let mut k = u64::from_le_bytes(*word).wrapping_mul(M);
         k = (k ^ k >> R).wrapping_mul(M);
         hash = (hash ^ k).wrapping_mul(M);
     }

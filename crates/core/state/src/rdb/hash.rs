@@ -70,10 +70,10 @@ pub(super) fn read_packed(reader: &mut Reader) -> Read<Value> {
     if words.len() % 3 != 0 {
         return Err(Malformed::Value);
     }
-    let field = |words: &[Bytes]| {
-        let text = std::str::from_utf8(&words[2]).ok();
+    let field = |[name, value, expiry]: &[Bytes; 3]| {
+        let text = std::str::from_utf8(expiry).ok();
         let at: u64 = text.and_then(|text| text.parse().ok()).ok_or(Malformed::Value)?;
-        Ok(HashField { name: words[0].clone(), value: words[1].clone(), expire_ms: Some(at).filter(|at| *at > 0) })
+        Ok(HashField { name: name.clone(), value: value.clone(), expire_ms: Some(at).filter(|at| *at > 0) })
     };
-    words.chunks_exact(3).map(field).collect::<Read<_>>().map(Value::hash)
+    words.as_chunks().0.iter().map(field).collect::<Read<_>>().map(Value::hash)
 }

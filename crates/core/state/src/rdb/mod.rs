@@ -181,7 +181,7 @@ fn pairs(words: Vec<Bytes>) -> Result<Vec<(Bytes, Bytes)>, Malformed> {
     if words.len() % 2 == 1 {
         return Err(Malformed::Value);
     }
-    Ok(words.chunks_exact(2).map(|pair| (pair[0].clone(), pair[1].clone())).collect())
+    Ok(words.as_chunks::<2>().0.iter().cloned().map(Into::into).collect())
 }
 
 fn scores(words: Vec<Bytes>) -> Result<Vec<(f64, Bytes)>, Malformed> {

@@ -211,7 +211,7 @@ impl Stream {
 
     /// Whether entry IDs increase and agree with the counters, and group names are distinct.
     pub(super) fn is_sound(&self) -> bool {
-        let increase = self.entries.windows(2).all(|pair| pair[0].0 < pair[1].0);
+        let increase = self.entries.array_windows().all(|[earlier, later]| earlier.0 < later.0);
         let last = self.entries.last().is_none_or(|(id, _)| *id <= self.last);
         let first = self.entries.first().is_none_or(|(id, _)| *id > Id::MIN);
         let names: BTreeSet<_> = self.groups.iter().map(|g| &g.name).collect();

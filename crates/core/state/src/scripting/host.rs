@@ -153,7 +153,7 @@ impl Caller<'_, '_> {
             _ if !command.spec.has(Trait::CoversAllKeys) => return true,
             "keys" => command.args.get(1),
             "scan" => {
-                command.args[2..].chunks_exact(2).rfind(|option| is(&option[0], "match")).map(|option| &option[1])
+                command.args[2..].as_chunks().0.iter().rfind(|[name, _]| is(name, "match")).map(|[_, pattern]| pattern)
             }
             _ => None,
         };

@@ -45,7 +45,7 @@ pub(super) struct Setting {
 
 impl Setting {
     fn pairs(&self) -> Vec<Pair> {
-        self.records.chunks_exact(2).map(|record| (record[0].clone(), record[1].clone())).collect()
+        self.records.as_chunks().0.iter().map(|[key, value]| (key.clone(), value.clone())).collect()
     }
 }
 

@@ -36,8 +36,8 @@ pub(super) fn msetnx(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     if cmd.args.len().is_multiple_of(2) {
         return wrong_arity("msetnx");
     }
-    for pair in cmd.args[1..].chunks_exact(2) {
-        let name = ctx.name(&pair[0])?;
+    for [key, _] in cmd.args[1..].as_chunks().0 {
+        let name = ctx.name(key)?;
         if ctx.read_uncounted(&name)?.is_some() {
             return Ok(Reply::Integer(0));
         }
@@ -47,10 +47,10 @@ pub(super) fn msetnx(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
 }
 
 fn write(ctx: &mut Ctx<'_>, pairs: &[Bytes]) -> Outcome<()> {
-    for pair in pairs.chunks_exact(2) {
-        let name = ctx.name(&pair[0])?;
+    for [key, value] in pairs.as_chunks().0 {
+        let name = ctx.name(key)?;
         let old = ctx.open_to_replace(&name)?;
-        put(ctx, &name, old.as_ref(), string_head(None), &pair[1])?;
+        put(ctx, &name, old.as_ref(), string_head(None), value)?;
         ctx.notify(Event::string("set"), &name)?;
     }
     Ok(())

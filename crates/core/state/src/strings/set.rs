@@ -173,8 +173,8 @@ pub(super) fn msetex(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
             return Ok(Reply::Integer(0));
         }
     }
-    for pair in pairs.chunks_exact(2) {
-        write(ctx, &pair[0], &pair[1], Options { keep_ttl: o.keep_ttl, ..Options::default() }, at)?;
+    for [key, value] in pairs.as_chunks().0 {
+        write(ctx, key, value, Options { keep_ttl: o.keep_ttl, ..Options::default() }, at)?;
     }
     Ok(Reply::Integer(1))
 }

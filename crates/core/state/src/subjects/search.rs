@@ -193,7 +193,7 @@ impl Search<'_> {
 
     /// Reads the subject's keys from the key `from` on, and seeks again after each key of somebody else.
     fn add_etcd_records(&self, ctx: &Ctx<'_>, kind: Kind, from: Vec<u8>, page: &mut Page) -> Outcome<()> {
-        let mut from = Some(from).filter(|_| page.next.is_none());
+        let mut from = page.next.is_none().then_some(from);
         while let Some(bound) = from.take().and_then(|from| self.seek(&from)) {
             ctx.scan(&[&[kind as u8], &bound[..]].concat(), &[kind as u8 + 1], &mut |record, _| {
                 let key = &record[1..];

@@ -114,7 +114,7 @@ fn parse_and_add(ctx: &mut Ctx<'_>, cmd: &Command, increment: bool) -> Outcome {
         return fail(SYNTAX);
     }
     options.check(pairs.len() / 2)?;
-    let pairs = pairs.chunks_exact(2).map(|pair| Ok((float_arg(&pair[0])?, pair[1].clone())));
+    let pairs = pairs.as_chunks().0.iter().map(|[score, member]| Ok((float_arg(score)?, member.clone())));
     let pairs = pairs.collect::<Outcome<Vec<_>>>()?;
     add(ctx, &cmd.args[1], options, pairs)
 }

@@ -1,6 +1,6 @@
 //! The engine of data directories below cluster version 20: fjall 3, a log-structured merge tree, used through sorted ingestion only.
 //!
-//! The behaviour of fjall 3.1.13 and lsm-tree 3.1.10, checked in their sources, and its consequences:
+//! The behaviour of fjall 3.1.14 and lsm-tree 3.1.14, checked in their sources, and its consequences:
 //!
 //! - **Ingestion is atomic and durable on return.** `Writer::finish` syncs each table file and then the folder;
 //!   `persist_version` writes the next manifest to its own file, syncs it and the folder, and then replaces `current` by

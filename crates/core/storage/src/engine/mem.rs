@@ -180,7 +180,7 @@ impl Engine for MemEngine {
     fn ingest(&self, _: Purpose, changes: &mut dyn Iterator<Item = Change<'_>>) -> Result<(), EngineError> {
         let kept = |change: Change<'_>| (Bytes::from([change.prefix, change.key].concat()), change.value.map(copied));
         let changes: Vec<_> = changes.map(kept).collect();
-        if changes.windows(2).any(|pair| pair[0].0 >= pair[1].0) {
+        if changes.array_windows().any(|[earlier, later]| earlier.0 >= later.0) {
             return Err(EngineError::Damaged("ingestion is not sorted".into()));
         }
         if changes.iter().any(|(key, _)| key.len() > MAX_ENGINE_KEY_BYTES) {

@@ -282,7 +282,7 @@ fn eventually(what: &str, is_so: impl Fn() -> bool) {
 #[test]
 fn runs_with_large_values_do_not_pile_up() {
     let dir = tempfile::tempdir().unwrap();
-    let options = FjallOptions { idle_after: Duration::from_secs(3600), ..options() };
+    let options = FjallOptions { idle_after: Duration::from_hours(1), ..options() };
     let engine = FjallEngine::open(dir.path(), &options).unwrap();
     let value = Bytes::from(vec![7; 4 * options.table_bytes as usize]);
     for round in 0..20 {

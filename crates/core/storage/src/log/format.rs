@@ -189,7 +189,7 @@ impl Commit {
         if b.len() < COMMIT_FIXED || !(b.len() - COMMIT_FIXED).is_multiple_of(COMMIT_PAIR) {
             return None;
         }
-        let pairs = b[COMMIT_FIXED..].chunks_exact(COMMIT_PAIR);
+        let pairs = b[COMMIT_FIXED..].as_chunks::<COMMIT_PAIR>().0.iter();
         let possible = u32_at(b, 4) <= u32_at(b, 0);
         possible.then(|| Commit {
             round_start: u32_at(b, 0),

@@ -147,7 +147,7 @@ impl Portion {
     /// value back.
     fn update_cache(&self) {
         let shared = &self.replica.shared;
-        let is_read = self.replica.caching_flushes.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(1)).is_ok();
+        let is_read = self.replica.caching_flushes.try_update(Relaxed, Relaxed, |left| left.checked_sub(1)).is_ok();
         let mut spare_bytes = if is_read { self.cache.spare_bytes() } else { 0 };
         // Oldest memtable first, so that newer entries win.
         for slot in self.tables.iter().flat_map(|frozen| frozen.table.slots()) {

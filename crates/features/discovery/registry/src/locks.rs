@@ -17,7 +17,7 @@ use std::time::Duration;
 /// The shortest TTL of a lock session.
 pub const SESSION_TTL_MIN: Duration = Duration::from_secs(10);
 /// The longest.
-pub const SESSION_TTL_MAX: Duration = Duration::from_secs(24 * 3600);
+pub const SESSION_TTL_MAX: Duration = Duration::from_hours(24);
 const LOCK_DELAY_MAX: Duration = Duration::from_secs(60);
 /// Consul ends a session only after twice its TTL, and Patroni halves its TTL for that reason.
 pub(crate) const TTL_FACTOR: u32 = 2;

@@ -81,21 +81,10 @@ fn meta(what: &str, meta: &BTreeMap<String, String>) -> Result<(), Error> {
         };
         return invalid(format!(
             "Invalid {what} Meta: pair {:?}: {why}",
-            &key[..key.floor_boundary(META_KEY_BYTES_MAX)]
+            &key[..key.floor_char_boundary(META_KEY_BYTES_MAX)]
         ));
     }
     Ok(())
-}
-
-trait FloorBoundary {
-    /// The last character boundary at or before `at`.
-    fn floor_boundary(&self, at: usize) -> usize;
-}
-
-impl FloorBoundary for str {
-    fn floor_boundary(&self, at: usize) -> usize {
-        (0..=at.min(self.len())).rfind(|at| self.is_char_boundary(*at)).unwrap_or(0)
-    }
 }
 
 /// Refuses the nodes that stand for the cluster's own.
@@ -158,7 +147,7 @@ fn named_ports(service: &mut Service) -> Result<(), Error> {
 }
 
 pub(crate) fn health(health: &mut Health) {
-    health.output.truncate(health.output.floor_boundary(OUTPUT_BYTES_MAX));
+    health.output.truncate(health.output.floor_char_boundary(OUTPUT_BYTES_MAX));
 }
 
 pub(crate) fn check(check: &mut Check) -> Result<(), Error> {

@@ -198,7 +198,7 @@ pub fn run(archive: &Archive, client: &dyn Target, options: &Options, control: &
         time_ms: plan.time.0,
         bytes: plan.total_bytes(),
         namespaces: selections.into_iter().zip(request.namespaces).map(describe).collect(),
-        access: Some(access).filter(|_| scope.users != UserMode::Skip),
+        access: (scope.users != UserMode::Skip).then_some(access),
         notes: restore.notes.into_iter().chain(notes).chain(erasures::notes(left_out)).chain(warnings).collect(),
     })
 }

@@ -19,7 +19,7 @@ static RENEWAL: Json<Vec<u8>, Signed> = Json::new("renew-certificate");
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// A due certificate is tried this many times per lifetime, and at least hourly.
 const ATTEMPTS_PER_LIFETIME: u32 = 100;
-const RETRY_PAUSE_MAX: Duration = Duration::from_secs(3600);
+const RETRY_PAUSE_MAX: Duration = Duration::from_hours(1);
 const SIGNING_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The new certificate in PEM, or why there is none. `None` from a node without the CA's key.

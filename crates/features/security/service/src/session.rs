@@ -18,7 +18,7 @@ use std::time::Duration;
 use stdx::WallMs;
 
 /// A working day. A session also ends when its token expires.
-const SESSION_LIFETIME: Duration = Duration::from_secs(12 * 3600);
+const SESSION_LIFETIME: Duration = Duration::from_hours(12);
 /// How long a user may take at the OIDC provider.
 const OIDC_LOGIN_LIFETIME: Duration = Duration::from_secs(600);
 

@@ -14,7 +14,7 @@ pub const LABEL_BYTES_MAX: usize = 512;
 /// The most data of one session, in bytes.
 pub const DATA_BYTES_MAX: usize = 64 << 10;
 /// The longest idle or absolute timeout. Browsers keep no cookie for longer.
-pub const TIMEOUT_MAX: Duration = Duration::from_secs(400 * 24 * 3600);
+pub const TIMEOUT_MAX: Duration = Duration::from_hours(400 * 24);
 /// A touch moves the idle deadline this fraction of the timeout further than it must, and later touches use up that slack.
 const SLACK_DIVISOR: u64 = 10;
 

@@ -15,8 +15,8 @@ use sessions::{
 };
 use std::time::Duration;
 
-const IDLE_TIMEOUT_DEFAULT: Duration = Duration::from_secs(30 * 60);
-const ABSOLUTE_TIMEOUT_DEFAULT: Duration = Duration::from_secs(24 * 3600);
+const IDLE_TIMEOUT_DEFAULT: Duration = Duration::from_mins(30);
+const ABSOLUTE_TIMEOUT_DEFAULT: Duration = Duration::from_hours(24);
 const PAGE_DEFAULT: u32 = 100;
 
 pub async fn create(stores: &Stores, guard: &Guard, call: CreateUserSession) -> Result<IssuedUserSession, Error> {

@@ -86,7 +86,7 @@ impl Stores {
 
     /// Removes expired sessions until the task is dropped.
     pub async fn sweep(self) {
-        for round in 1.. {
+        for round in 1..=u64::MAX {
             tokio::time::sleep(SWEEP_INTERVAL).await;
             self.open.write().retain(|_, (namespace, _)| namespace.exists());
             for name in self.names_to_sweep(round) {

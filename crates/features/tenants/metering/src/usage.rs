@@ -22,7 +22,7 @@ impl Account {
     /// The account of a user in a namespace.
     #[must_use]
     pub fn new(namespace: &str, user: &str) -> Account {
-        let end = (0..=USER_BYTES_MAX.min(user.len())).rfind(|at| user.is_char_boundary(*at)).unwrap_or(0);
+        let end = user.floor_char_boundary(USER_BYTES_MAX);
         Account { namespace: namespace.to_owned(), user: user[..end].to_owned() }
     }
 

@@ -385,7 +385,7 @@ fn pacing_never_refuses_a_command_that_changes_the_connection() {
     {
         let mut books = account.books.lock();
         let line = books.pacer.line(pacer::Lane::Requests);
-        line.set_pace(0.01, Duration::from_secs(3_600), world.now);
+        line.set_pace(0.01, Duration::from_hours(1), world.now);
         line.charge(10.0, world.now);
     }
     let a_minute_later = |class| {

@@ -164,9 +164,8 @@ fn kill_filter(args: &[Bytes], caller: u64, users: Option<&Users>) -> Result<Fil
     if args.is_empty() || !args.len().is_multiple_of(2) {
         return Err(SYNTAX_ERROR);
     }
-    for pair in args.chunks_exact(2) {
-        let value = &pair[1];
-        match word(&pair[0]).to_ascii_lowercase().as_str() {
+    for [name, value] in args.as_chunks().0 {
+        match word(name).to_ascii_lowercase().as_str() {
             "id" => {
                 let id = positive(value).ok_or(Reply::error("ERR client-id should be greater than 0"))?;
                 filter.ids = Some(vec![id]);

@@ -92,14 +92,11 @@ impl SyncHandshake {
 
     /// `REPLCONF`.
     pub(crate) fn replconf(&mut self, command: &Command) -> Reply {
-        let pairs = command.args[1..].chunks_exact(2);
-        if !pairs.remainder().is_empty() {
-            return SYNTAX_ERROR;
-        }
+        let (pairs, []) = command.args[1..].as_chunks() else { return SYNTAX_ERROR };
         let text = |arg: &[u8]| word(stdx::escape::prefix(arg, WORD_BYTES_MAX)).to_ascii_lowercase();
         let mut handshake = self.clone();
-        for pair in pairs {
-            if let Err(reply) = handshake.set(&text(&pair[0]), &text(&pair[1])) {
+        for [name, value] in pairs {
+            if let Err(reply) = handshake.set(&text(name), &text(value)) {
                 return reply;
             }
         }

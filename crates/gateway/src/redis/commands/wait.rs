@@ -188,7 +188,9 @@ impl ReplicaWait {
                 self.feed_numbers.entry(*shard).and_modify(|number| *number = *last.min(number)).or_insert(*last);
             }
             let number = self.feed_numbers.get(shard)?;
-            Some(BTreeSet::from_iter(acks.chunks_exact(2).filter(|ack| ack[1] >= *number).map(|ack| ack[0])))
+            Some(BTreeSet::from_iter(
+                acks.as_chunks().0.iter().filter(|[_, reached]| reached >= number).map(|[site, _]| *site),
+            ))
         });
         reached.map(Option::unwrap_or_default).reduce(|a, b| &a & &b).map_or(0, |sites| sites.len())
     }

@@ -111,7 +111,7 @@ pub(super) fn buffer_limits(hard: u64) -> String {
 /// The hard and soft limits of a class in bytes, 0 for none, and for how many seconds the soft one may be exceeded.
 pub(super) fn limits_of(class: &str, value: &str) -> Option<[u64; 3]> {
     let words: Vec<_> = value.split(' ').collect();
-    let numbers = words.chunks_exact(4).find(|c| c[0] == class)?;
+    let numbers = words.as_chunks::<4>().0.iter().find(|c| c[0] == class)?;
     let number = |at: usize| numbers[at].parse().ok();
     Some([number(1)?, number(2)?, number(3)?])
 }

@@ -20,7 +20,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Unchanged files that were refused are tried again every so many polls: a certificate may have become valid.
 const RETRY_POLLS: u64 = 10;
 /// How often warnings such as a near expiry are logged again.
-const WARNING_INTERVAL: Duration = Duration::from_secs(3600);
+const WARNING_INTERVAL: Duration = Duration::from_hours(1);
 
 /// Starts the tasks. They end with the runtime. `contents` are those of the credentials in use.
 pub fn start(secure: &Arc<Secure>, contents: Contents) -> io::Result<()> {

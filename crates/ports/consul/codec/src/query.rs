@@ -8,9 +8,9 @@ use std::time::Duration;
 /// Parameters of one request. Each `tag` is compared with every instance.
 const PARAMETERS_MAX: usize = 128;
 /// How long a blocking query waits without `wait`.
-const WAIT_DEFAULT: Duration = Duration::from_secs(5 * 60);
+const WAIT_DEFAULT: Duration = Duration::from_mins(5);
 /// Longer waits are cut to this.
-const WAIT_MAX: Duration = Duration::from_secs(10 * 60);
+const WAIT_MAX: Duration = Duration::from_mins(10);
 /// The parameters that say when and for whom a result is read, and not what it contains.
 const NOT_IN_RESULT: [&str; 8] = ["index", "wait", "stale", "consistent", "cached", "token", "dc", "ns"];
 

@@ -105,7 +105,7 @@ pub(super) async fn serve(node: Arc<Node>, request: LogRequest) -> Result<Entrie
     let handle = table.shards.get(&shard).filter(|_| table.has_intact_replica(shard)).ok_or(Lack::Behind)?;
     let log = node.replicas.logs.get().and_then(|logs| logs.get(handle.worker)).ok_or(Lack::Behind)?;
     // The index is read first, so it lies before the entry that gives a new shard its slots.
-    let copied = Some(handle.applied()).filter(|_| handle.awaits_slots());
+    let copied = handle.awaits_slots().then(|| handle.applied());
     let index = request.after.map(|after| after.index).or(copied);
     let held = handle.log_holds.renew(request.reader, index, clock::now() + HOLD_LEASE);
     let after = request.after.unwrap_or(Position { index: held.max(log.start(shard).index), term: 0 });

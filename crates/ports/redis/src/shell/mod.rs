@@ -216,7 +216,7 @@ impl NodeShell {
         let is_due = |at| (at <= now).then_some(now + LOG_INTERVAL_NS);
         if let Reply::Error(error) = reply
             && !is_draining
-            && closes.log_at.fetch_update(Relaxed, Relaxed, is_due).is_ok()
+            && closes.log_at.try_update(Relaxed, Relaxed, is_due).is_ok()
         {
             tracing::warn!(client, %error, total, "closed a Redis connection because a shard that it needs is unavailable");
         }

@@ -150,7 +150,7 @@ impl Hub {
         loop {
             let after = poll_fn(|cx| {
                 let mut index = self.index.lock();
-                index.reader = Some(cx.waker().clone()).filter(|_| !index.is_watched());
+                index.reader = (!index.is_watched()).then(|| cx.waker().clone());
                 if index.reader.is_some() { Poll::Pending } else { Poll::Ready(self.zxid()) }
             })
             .await;
@@ -208,7 +208,7 @@ impl Hub {
             let mut batch = poll_fn(|cx| {
                 let mut renewals = self.renewals.lock();
                 let count = renewals.due.len().min(RENEWALS_MAX);
-                renewals.sender = Some(cx.waker().clone()).filter(|_| count == 0);
+                renewals.sender = (count == 0).then(|| cx.waker().clone());
                 if count == 0 { Poll::Pending } else { Poll::Ready(Vec::from_iter(renewals.due.drain(..count))) }
             })
             .await;

@@ -20,7 +20,7 @@ pub fn plan() -> Plan {
         value_bytes: 16,
         prefix: "bench:".to_owned(),
         warmup: Duration::ZERO,
-        duration: Duration::from_secs(3_600),
+        duration: Duration::from_hours(1),
         timeout: Duration::from_secs(60),
         threads: 1,
         allow_eviction: false,

@@ -78,7 +78,12 @@ pub fn files(manifest: &Path) -> Result<Vec<PathBuf>, FileError> {
         }
         let words = split_words(line).unwrap_or_default();
         let value = |key: &str| -> Option<&Bytes> {
-            words.chunks_exact(2).find(|pair| pair[0].eq_ignore_ascii_case(key.as_bytes())).map(|pair| &pair[1])
+            words
+                .as_chunks()
+                .0
+                .iter()
+                .find(|[name, _]| name.eq_ignore_ascii_case(key.as_bytes()))
+                .map(|[_, value]| value)
         };
         let (Some(file), Some(kind)) = (value("file"), value("type")) else {
             return Err(malformed(number, "expected `file NAME seq N type b|h|i`"));

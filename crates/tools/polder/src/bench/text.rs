@@ -81,7 +81,7 @@ fn settings(target: &Target, plan: &Plan, report: &Report) -> [Vec<String>; 4] {
 
 fn results(target: &Target, report: &Report) -> Vec<Vec<String>> {
     let header = table::row([&"", &"requests", &"per second", &"p50", &"p90", &"p99", &"p99.9", &"max"]);
-    let total = Some(&report.total).filter(|_| report.get.is_some() && report.set.is_some());
+    let total = (report.get.is_some() && report.set.is_some()).then_some(&report.total);
     let all = [("GET", report.get.as_ref()), (write_name(target), report.set.as_ref()), ("total", total)];
     let rows = all.into_iter().filter_map(|(name, series)| Some(result_row(name, series?)));
     std::iter::once(header).chain(rows).collect()

@@ -45,7 +45,7 @@ fn named_date(words: &mut Vec<String>, month: i8, this_year: i16) -> Result<Date
     let year = take(words, |word| word.parse().ok().filter(|_| is_year(word)));
     let day = take(words, |word| word.parse().ok().filter(|_| is_number(word)));
     // A further number could be a short year or an hour.
-    let year = year.or(Some(this_year).filter(|_| !words.iter().any(|word| is_number(word))));
+    let year = year.or((!words.iter().any(|word| is_number(word))).then_some(this_year));
     let (year, day) = year.zip(day).ok_or("a date needs its day and year, as in \"Dec 28 2026\"")?;
     let date = checked_date(year, month.into(), day)?;
     match take(words, |word| number_in(WEEKDAYS, word)) {

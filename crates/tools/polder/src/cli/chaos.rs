@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 /// Histories are kept in memory until they are checked.
-const RUN_MAX: Duration = Duration::from_secs(30 * 60);
+const RUN_MAX: Duration = Duration::from_mins(30);
 /// Shorter faults cannot be observed.
 const DURATION_MIN: Duration = Duration::from_millis(100);
 const ETCD_PORT: u16 = 2379;

@@ -3,7 +3,7 @@
 use super::calendar;
 use jiff::civil::{Date, DateTime, Time};
 use jiff::tz::{AmbiguousOffset, Offset, TimeZone};
-use jiff::{Span, Timestamp, Zoned};
+use jiff::{Span, Timestamp, ZonedDateTime};
 use server::config::{QuantityError, parse_duration};
 use std::time::Duration;
 
@@ -22,18 +22,18 @@ enum Ambiguity {
 
 /// A time in milliseconds since 1970, for filters. Of a local time that occurs twice it takes the first.
 pub fn time(text: &str) -> Result<u64, String> {
-    parse(text, &Zoned::now(), Ambiguity::Guess).map(milliseconds)
+    parse(text, &ZonedDateTime::now(), Ambiguity::Guess).map(milliseconds)
 }
 
 /// The same, but a local time that occurs twice or never is an error.
 pub fn exact_time(text: &str) -> Result<u64, String> {
-    parse(text, &Zoned::now(), Ambiguity::Refuse).map(milliseconds)
+    parse(text, &ZonedDateTime::now(), Ambiguity::Refuse).map(milliseconds)
 }
 
 /// How long ago a time was.
 pub fn lookback(text: &str) -> Result<Duration, String> {
     parse_duration(text).or_else(|_| {
-        let now = Zoned::now();
+        let now = ZonedDateTime::now();
         let elapsed = now.timestamp().duration_since(parse(text, &now, Ambiguity::Guess)?);
         elapsed.try_into().map_err(|_| "it is in the future".to_owned())
     })
@@ -57,7 +57,7 @@ fn milliseconds(time: Timestamp) -> u64 {
 }
 
 /// A time without a zone is in that of `now`, and a duration counts back from it.
-fn parse(text: &str, now: &Zoned, ambiguity: Ambiguity) -> Result<Timestamp, String> {
+fn parse(text: &str, now: &ZonedDateTime, ambiguity: Ambiguity) -> Result<Timestamp, String> {
     let text = text.trim_start_matches('\u{feff}').split_whitespace().collect::<Vec<_>>().join(" ");
     if let Some(time) = unix_time(&text).or_else(|| text.parse().ok()).or(relative(&text, now)?) {
         return Ok(time);
@@ -73,7 +73,7 @@ fn parse(text: &str, now: &Zoned, ambiguity: Ambiguity) -> Result<Timestamp, Str
         return Ok(time);
     }
     let local = local_time(local, now.date()).ok_or_else(|| why_invalid(local))?;
-    let ambiguous = now.time_zone().to_ambiguous_zoned(local);
+    let ambiguous = now.time_zone().to_ambiguous_zoned_datetime(local);
     if let Some((name, None)) = named {
         // An abbreviation means different things in different places, so only the local zone's own are accepted.
         let readings = [ambiguous.clone().earlier(), ambiguous.later()].into_iter().flatten();
@@ -111,7 +111,7 @@ fn unix_time(text: &str) -> Option<Timestamp> {
 }
 
 /// `now`, or a duration before it: `1h`, `-1h`, `1h ago` or `now-1h`. Whole days, months and years follow the calendar.
-fn relative(text: &str, now: &Zoned) -> Result<Option<Timestamp>, String> {
+fn relative(text: &str, now: &ZonedDateTime) -> Result<Option<Timestamp>, String> {
     let text = match text.split_at_checked(3).filter(|(word, _)| word.eq_ignore_ascii_case("now")) {
         Some((_, "")) => return Ok(Some(now.timestamp())),
         Some((_, rest)) if rest.trim_start().starts_with('-') => rest,
@@ -199,7 +199,7 @@ mod tests {
 
     #[test]
     fn times_are_read_as_people_write_them() {
-        let now: Zoned = "2026-03-10T12:00:00+02:00[+02:00]".parse().unwrap();
+        let now: ZonedDateTime = "2026-03-10T12:00:00+02:00[+02:00]".parse().unwrap();
         for (text, meant) in [
             ("2h", "2026-03-10T08:00:00Z"),
             ("-90m", "2026-03-10T08:30:00Z"),
@@ -278,7 +278,7 @@ mod tests {
     #[test]
     fn a_time_that_the_clocks_repeat_or_skip_needs_its_offset() {
         let berlin = TimeZone::posix("CET-1CEST,M3.5.0,M10.5.0/3").unwrap();
-        let now = Timestamp::UNIX_EPOCH.to_zoned(berlin);
+        let now = Timestamp::UNIX_EPOCH.to_zoned_datetime(berlin);
         let exact = |text| parse(text, &now, Ambiguity::Refuse).map(|time| time.to_string());
         assert!(exact("2026-10-25 02:30").unwrap_err().contains("add +02 for the first or +01 for the second"));
         assert!(exact("2026-03-29 02:30").unwrap_err().contains("does not exist"));

@@ -14,7 +14,7 @@ use tls::KeyPair;
 use tls::issue::{self, Authority, Existing};
 
 /// The longest pause between two checks of the certificate's age.
-const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(3600);
+const CHECK_INTERVAL_MAX: Duration = Duration::from_hours(1);
 
 /// Creates the CA and its revocation list unless they exist.
 pub fn provide_ca(volume: &Volume) -> Result<Authority, Failure> {

@@ -75,7 +75,7 @@ impl Position {
     fn spell(self) -> Reply {
         let bits = self.geohash(90.0);
         let letter = |n: u32| b"0123456789bcdefghjkmnpqrstuvwxyz"[(bits >> (BITS - 5 * n) & 31) as usize];
-        Reply::Bulk((1..=10).map(letter).chain([b'0']).collect())
+        Reply::Bulk((1..=10).map(letter).chain(*b"0").collect())
     }
 }
 

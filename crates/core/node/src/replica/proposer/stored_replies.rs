@@ -29,7 +29,7 @@ const REPLY_BYTES_MAX: usize = 8 << 20;
 /// The limits on deferred replies: of one, and of all those of a sender.
 const DEFERRED_BYTES_MAX: (usize, usize) = (64 << 10, 4 << 20);
 /// A fence outlives any attempt that is delayed in the network.
-const FENCE_RETENTION: Duration = Duration::from_secs(3_600);
+const FENCE_RETENTION: Duration = Duration::from_hours(1);
 /// Acknowledged records that a sender keeps for reuse. Further ones are deleted.
 const SPARE_RECORDS_MAX: usize = 16;
 

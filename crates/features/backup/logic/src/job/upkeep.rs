@@ -14,7 +14,7 @@ use std::time::Duration;
 use stdx::Mono;
 
 /// How often earlier timelines are checked for expiry, at most.
-const PRUNE_INTERVAL: Duration = Duration::from_secs(3_600);
+const PRUNE_INTERVAL: Duration = Duration::from_hours(1);
 /// The oldest round is looked for once in so many upload intervals. Deleting a folder and lifecycle rules both remove that one.
 const PROBE_INTERVALS: u64 = 5;
 /// The pause after a task has failed. For proofs it doubles, up to their interval.

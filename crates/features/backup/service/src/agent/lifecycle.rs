@@ -11,7 +11,7 @@ use stdx::ShardId;
 use tokio::time::{Instant, timeout};
 
 /// Lifecycle rules count in days.
-const PASS_INTERVAL: Duration = Duration::from_secs(3_600);
+const PASS_INTERVAL: Duration = Duration::from_hours(1);
 /// How soon a change of the system shard's leader is noticed.
 const POLL_INTERVAL: Duration = Duration::from_secs(60);
 

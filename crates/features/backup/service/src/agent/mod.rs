@@ -23,7 +23,7 @@ use stdx::{Mono, NodeId, Rng, ShardId};
 
 const TICK: Duration = Duration::from_millis(25);
 /// A writer is replaced after so long, and with it its data key.
-const WRITER_LIFETIME: Duration = Duration::from_secs(86_400);
+const WRITER_LIFETIME: Duration = Duration::from_hours(24);
 
 /// This node's part in backup jobs.
 pub struct Backups {

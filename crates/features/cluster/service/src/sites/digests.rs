@@ -29,7 +29,7 @@ const CATCH_UP_TIME: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const POSITION_TIMEOUT: Duration = Duration::from_secs(5);
 /// Enough for the largest shard. The loss of a leader is noticed sooner, by its position.
-const DIGEST_TIMEOUT: Duration = Duration::from_secs(3600);
+const DIGEST_TIMEOUT: Duration = Duration::from_hours(1);
 
 /// The error is `Busy` or `Incomplete`.
 type Outcome<T> = Result<T, SiteComparison>;

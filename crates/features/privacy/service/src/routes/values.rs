@@ -138,7 +138,7 @@ fn scalar(reply: &Reply) -> Value {
 
 /// Alternating names and values as an object, or as a list where a name is binary or repeated.
 fn fields(flat: &[Reply]) -> Value {
-    let pairs = || flat.chunks_exact(2).map(|pair| (scalar(&pair[0]), scalar(&pair[1])));
+    let pairs = || flat.as_chunks().0.iter().map(|[name, value]| (scalar(name), scalar(value)));
     let object: serde_json::Map<_, _> =
         pairs().filter_map(|(name, value)| Some((name.as_str()?.to_owned(), value))).collect();
     if object.len() == flat.len() / 2 {

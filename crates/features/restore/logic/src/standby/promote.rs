@@ -48,7 +48,7 @@ pub fn promote(
     checkpoint.position.is_final = true;
     writer.save(checkpoint)?;
     let access = connection.call(None, |client| client.publish_restore(writer.restore, &request))?.access;
-    Ok(Report { access: Some(access).filter(|_| request.users.is_some()), ..report })
+    Ok(Report { access: request.users.is_some().then_some(access), ..report })
 }
 
 fn is_final(writer: &EpochWriter<'_>) -> bool {

@@ -25,7 +25,7 @@ const AFTERWARDS: Duration = Duration::from_secs(5);
 /// How long each final read is retried.
 const FINAL_READ_TIMEOUT: Duration = Duration::from_secs(60);
 /// The farthest that wall clocks are off. Within the first, a checker can still tell what has expired; the second is plain wrong.
-const CLOCK_ERRORS: [Duration; 2] = [Duration::from_secs(2), Duration::from_secs(86_400)];
+const CLOCK_ERRORS: [Duration; 2] = [Duration::from_secs(2), Duration::from_hours(24)];
 /// The workload that speaks etcd's protocol.
 const COORDINATION: &str = "coordination";
 /// Nodes of every other run.

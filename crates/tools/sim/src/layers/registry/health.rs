@@ -73,7 +73,10 @@ impl Targets {
         };
         Targets {
             outages: (0..TARGETS).map(outage).collect(),
-            blind: Some(NodeId(1 + rng.below(plan.shape.nodes))).filter(|_| !rng.one_in(4)),
+            blind: {
+                let node = NodeId(1 + rng.below(plan.shape.nodes));
+                (!rng.one_in(4)).then_some(node)
+            },
             failures_before_critical: rng.range(1, 3) as u32,
             state: Mutex::default(),
         }

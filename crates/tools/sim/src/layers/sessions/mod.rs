@@ -40,7 +40,7 @@ const RECENT_IDS: u64 = 4;
 const FINAL_READERS: usize = 16;
 /// With a short idle timeout, most touches write.
 const IDLE_TIMEOUTS: [Duration; 3] = [Duration::from_millis(300), Duration::from_secs(2), LONG];
-const LONG: Duration = Duration::from_secs(3_600);
+const LONG: Duration = Duration::from_hours(1);
 
 /// Users, and what their caps do. Only `PURGED` has all its sessions revoked, so that the others' must survive.
 const USERS: [(&str, Option<Overflow>); 4] =

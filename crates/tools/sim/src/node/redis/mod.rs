@@ -117,7 +117,7 @@ impl RedisClient {
 
     /// Gives the connection inputs until there are none. A client whose connection a command has closed runs into its timeout.
     fn serve(&mut self, out: &mut Vec<NodeEffect>) {
-        let mut next = Some(Input::Ready).filter(|_| !self.has_ended);
+        let mut next = (!self.has_ended).then_some(Input::Ready);
         while let Some(input) = next {
             self.has_ended = self.wake(input).is_some();
             next = if self.has_ended { None } else { self.next_input() };
