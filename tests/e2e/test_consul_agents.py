@@ -181,6 +181,15 @@ def test_paths_are_redirected_as_by_consul_unless_they_name_a_stored_key(system)
     assert a.request("GET", "kv/odd//key").status == 301
 
 
+def test_a_redirection_repeats_a_path_that_is_not_ascii(system):
+    a = host(system, 20)
+    with socket.create_connection((a.host, a.port)) as connection:
+        connection.sendall("GET /v1/kv//größe HTTP/1.0\r\n\r\n".encode())
+        head = connection.makefile("rb").read().decode()
+    assert " 301 " in head
+    assert "/v1/kv/größe\r\n" in head
+
+
 def test_every_refusal_for_size_says_too_large(system):
     a = host(system, 21)
 

@@ -47,7 +47,7 @@ impl Http {
         let has_token = headers.iter().any(|(name, _)| name.eq_ignore_ascii_case(header::AUTHORIZATION.as_str()));
         let basic = basic_credentials(url).filter(|_| !has_token);
         let request = basic.into_iter().fold(request, |request, basic| request.header(header::AUTHORIZATION, basic));
-        let request = headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
+        let request = headers.iter().fold(request, |request, (name, value)| request.header(*name, value.as_bytes()));
         let request = request.body(body).map_err(|_| transient("the URL or the token is malformed"))?;
         let status = match self.run(request) {
             Ok(response) => response.status(),

@@ -165,7 +165,11 @@ mod tests {
     }
 
     fn request(target: &str, headers: &[(&str, &str)]) -> Request<()> {
-        headers.iter().fold(Request::post(target), |r, (name, value)| r.header(*name, *value)).body(()).unwrap()
+        headers
+            .iter()
+            .fold(Request::post(target), |r, (name, value)| r.header(*name, value.as_bytes()))
+            .body(())
+            .unwrap()
     }
 
     #[test]

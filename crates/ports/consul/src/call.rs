@@ -195,7 +195,8 @@ fn encode(Answer { response, recency }: Answer) -> hyper::Response<Full<Bytes>> 
         headers.insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static("sandbox"));
     }
     if let Some((name, value)) = response.header {
-        headers.insert(name, HeaderValue::try_from(value).expect("the codec's headers hold no users' text"));
+        // As bytes, because a redirection repeats the request's path and query, which need not be ASCII.
+        headers.insert(name, HeaderValue::try_from(value.into_bytes()).expect("a header has no control characters"));
     }
     if let Some(Recency { index, has_leader, last_contact }) = recency {
         let has_leader = HeaderValue::from_static(if has_leader { "true" } else { "false" });

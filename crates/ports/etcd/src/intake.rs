@@ -191,8 +191,7 @@ impl<B: Body<Data = Bytes, Error: Into<BoxError>> + Unpin> Intake<B> {
             }
             match self.piece(Some(joined.len()).filter(|kept| *kept > 0)).await? {
                 Some(piece) => joined.extend_from_slice(&piece),
-                // A head alone counts as nothing.
-                None if [0, HEAD_BYTES].contains(&joined.len()) => return Ok(None),
+                None if joined.is_empty() => return Ok(None),
                 None => return Err(Status::internal("Unexpected EOF decoding stream.")),
             }
         }

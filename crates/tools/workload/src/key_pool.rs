@@ -171,6 +171,11 @@ fn neighbourhoods(options: &Options) -> u64 {
     u64::from(options.clients).div_ceil(NEIGHBOURS).max(1)
 }
 
+/// The number of a client among those that share its keys.
+pub(crate) fn place_in_neighbourhood(client: ClientId, options: &Options) -> u64 {
+    client.0 / neighbourhoods(options)
+}
+
 /// How the names of a workload's keys begin.
 pub(crate) fn key_prefix(options: &Options, kind: &str) -> String {
     format!("{}{kind}:", options.prefix)

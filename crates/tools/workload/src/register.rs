@@ -4,7 +4,7 @@
 //! change. Compare-and-set is SET NX, SET XX and SETNX; GETSET and GETDEL read what they replace.
 
 use crate::calls::{by_key, calls_of, gravest};
-use crate::key_pool::{KeyPool, UseLimit};
+use crate::key_pool::{KeyPool, UseLimit, place_in_neighbourhood};
 use crate::options::{Pace, words};
 use crate::reference::judge;
 use crate::{ClientId, Namespace, Operation, Options, Request, Step, Violation, Workload};
@@ -119,7 +119,7 @@ impl Workload for Register {
         }
         let n = self.pool.near(client, &self.options, rng);
         let namespace = self.pool.namespace(n);
-        if self.has_runs && client.0.is_multiple_of(2) {
+        if self.has_runs && place_in_neighbourhood(client, &self.options).is_multiple_of(2) {
             return Step::Send(Request { namespace, commands: self.run_of_reads(client, namespace, rng) });
         }
         let times = if rng.one_in(self.pipelines) { rng.range(2, MAX_PIPELINE + 1) } else { 1 };

@@ -149,7 +149,7 @@ impl VaultKey {
                 .header("x-vault-request", "true")
                 .header("x-vault-token", self.token().map_err(unusable)?);
             if let Some(namespace) = namespace.clone().or_else(|| variable("VAULT_NAMESPACE")) {
-                request = request.header("x-vault-namespace", namespace);
+                request = request.header("x-vault-namespace", namespace.as_bytes());
             }
             let request = request.body(body.clone()).map_err(|error| unusable(error.to_string()))?;
             let response = self.http.send(request).map_err(|error| {

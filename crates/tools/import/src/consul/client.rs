@@ -129,7 +129,7 @@ impl<'a> Client<'a> {
             (Some(user), Some(password)) => {
                 request.header("authorization", format!("Basic {}", STANDARD.encode(format!("{user}:{password}"))))
             }
-            (None, Some(token)) => request.header("x-consul-token", token),
+            (None, Some(token)) => request.header("x-consul-token", token.as_bytes()),
             (_, None) => request,
         };
         if let Some(namespace) = self.namespace {
