@@ -63,10 +63,11 @@ impl Proxy {
         if login.is_some_and(|(login, _)| login.contains(['#', '?', '/'])) {
             return Err("has `#`, `?` or `/` in its user or password");
         }
-        let server = ureq::Proxy::new(url).map_err(|_| "is not the URL of a proxy")?;
-        if server.protocol() != ureq::ProxyProtocol::Http {
+        let parsed = ureq::Proxy::new(url).map_err(|_| "is not the URL of a proxy")?;
+        if parsed.protocol() != ureq::ProxyProtocol::Http {
             return Err("must begin with http://, also for HTTPS services: their TLS runs inside the tunnel");
         }
+        let server = tunnelling(&parsed).map_err(|_| "is not the URL of a proxy")?;
         Ok(Some(Proxy { server, exceptions }))
     }
 
@@ -79,6 +80,18 @@ impl Proxy {
         let is_excepted = self.exceptions.iter().any(|exception| exception.matches(&host, port));
         (!is_local && !is_metadata(&host) && !is_excepted).then_some(&self.server)
     }
+}
+
+/// The same proxy, with tunnels for plain HTTP too. Only ureq's builder offers that.
+fn tunnelling(proxy: &ureq::Proxy) -> Result<ureq::Proxy, ureq::Error> {
+    let mut builder = ureq::Proxy::builder(proxy.protocol()).host(proxy.host()).port(proxy.port());
+    if let Some(user) = proxy.username() {
+        builder = builder.username(user);
+    }
+    if let Some(password) = proxy.password() {
+        builder = builder.password(password);
+    }
+    builder.resolve_target(false).force_tunnel(true).build()
 }
 
 fn normalize(host: &str) -> String {
@@ -164,6 +177,16 @@ mod tests {
     fn is_proxied(proxy: &str, exceptions: &[&str], target: &str) -> bool {
         let exceptions = exceptions.iter().map(|entry| Exception::parse(entry).unwrap()).collect();
         Proxy::parse(proxy, exceptions).unwrap().unwrap().route(&target.parse().unwrap()).is_some()
+    }
+
+    #[test]
+    fn a_proxy_tunnels_with_the_address_and_the_login_of_its_url() {
+        let server = |url| Proxy::parse(url, Vec::new()).unwrap().unwrap().server;
+        let (plain, full) = (server("http://proxy.example"), server("http://o%2Fps:p%40ss%25@[2001:db8::1]:3128"));
+        assert!(plain.force_tunnel() && full.force_tunnel());
+        assert_eq!((plain.host(), plain.port(), plain.username()), ("proxy.example", 80, None));
+        assert_eq!((full.host(), full.port()), ("[2001:db8::1]", 3128));
+        assert_eq!((full.username(), full.password()), (Some("o/ps"), Some("p@ss%")));
     }
 
     #[test]

@@ -26,6 +26,8 @@ pub(super) fn connect(
     let http = Http::for_service(query.endpoint.as_deref(), query.ca.as_deref(), None, REQUEST_TIMEOUT)?;
     let mut builder =
         GoogleCloudStorageBuilder::new().with_bucket_name(bucket).with_retry(retry).with_http_connector(http);
+    // Batches need the JSON API, which compatible stores may lack.
+    builder = builder.with_disable_bulk_delete(true);
     if let Some(endpoint) = &query.endpoint {
         builder = builder.with_base_url(endpoint);
     }
