@@ -162,6 +162,7 @@ pub const PARTS: &[Part] = &[
     gate("kills", Py("kills quick"), &[Binary], "leaders killed and paused under load"),
     gate("failover", Py("failover quick"), &[Binary], "clients of other nodes do not notice a leader's crash"),
     gate("isolation", Cases("test_isolation.py"), &[Binary], "readiness by scope; a gateway without the system shard; a deposed leader's clients"),
+    gate("freed-memory", Cases("test_freed_memory.py"), &[Binary], "an idle node returns the memory of a burst"),
     gate("slow-clients", Cases("test_slow_clients.py"), &[Etcd, Binary], "clients that do not read; large pipelines; connection limits"),
     gate("cold-reads", Cases("test_cold_reads.py"), &[Binary], "on a stalled disk, only the clients that need it wait"),
     gate("etcd", Py("etcd"), &[Etcd, Binary], "etcdctl beside a real etcd, watchers, fencing"),

@@ -32,6 +32,8 @@ const WAIT_POLL: Duration = Duration::from_millis(2);
 /// How often the process is measured while requests hold memory, and otherwise.
 const BUSY_INTERVAL: Duration = Duration::from_millis(20);
 const IDLE_INTERVAL: Duration = Duration::from_millis(250);
+/// How often freed memory is returned to the system at most.
+const RELEASE_INTERVAL: Duration = Duration::from_millis(100);
 /// Work is overdue when it has lacked memory for this part (1/n) of `timeouts.busy`.
 const OVERDUE_PART: u32 = 3;
 
@@ -124,10 +126,14 @@ impl Memory {
         resident
     }
 
+    fn is_near_budget(&self, resident: usize) -> bool {
+        resident > self.config.total_bytes / 8 * 7
+    }
+
     fn pressure(&self) -> Pressure {
         match self.measure() {
             _ if self.is_critical() => Pressure::Critical,
-            resident if resident > self.config.total_bytes / 8 * 7 => Pressure::High,
+            resident if self.is_near_budget(resident) => Pressure::High,
             _ if self.budget.is_exhausted() => Pressure::Requests,
             _ => Pressure::None,
         }
@@ -199,10 +205,10 @@ pub async fn close_slow_clients(node: Arc<Node>) {
     }
 }
 
-/// Watches the process, and resizes the caches.
+/// Watches the process, resizes the caches, and returns freed memory.
 pub async fn manage_memory(node: Arc<Node>) {
     let (memory, total) = (&node.memory, node.memory.config.total_bytes);
-    let mut demand = 0;
+    let (mut demand, mut released_at) = (0, clock::now());
     loop {
         let used = memory.budget.used() + memory.backlogs.pushed_bytes().min(memory.backlogs.streams.limit());
         let resident = memory.measure();
@@ -217,6 +223,11 @@ pub async fn manage_memory(node: Arc<Node>) {
             let store = node.store.clone();
             // Evicting takes a while.
             crate::tasks::blocking(move || store.set_cache_bytes(capacity as u64)).await;
+        }
+        // By itself, the allocator returns freed memory only while more is being freed. An idle node would stay above its budget.
+        if memory.is_near_budget(resident) && clock::now().since(released_at) >= RELEASE_INTERVAL {
+            crate::tasks::blocking(|| mimalloc::collect(true)).await;
+            released_at = clock::now();
         }
         tokio::time::sleep(if used > 0 || resident > total / 2 { BUSY_INTERVAL } else { IDLE_INTERVAL }).await;
     }
