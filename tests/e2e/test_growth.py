@@ -275,7 +275,7 @@ def test_backups_exports_and_standbys_hold_whole_transactions(system, tmp_path):
         succeeds(node, "restore", "--from", archive, "--at", at, "--namespace", "default", "--as", "restored")
         assert len(system.shards("restored")) == 4
         succeeds(node, "namespace", "create", "imported", "--layout", "single", "--shards", 3)
-        subprocess.run([BINARY, "import", rdb, "--namespace", "imported", "--to", address], check=True)
+        subprocess.run([BINARY, "import", rdb, "--namespace", "imported", "--to", address], check=True, cwd=rdb.parent)
         for holder, namespace in ((node, "restored"), (node, "imported"), (standby.nodes[0], None)):
             client = connect(holder, namespace)
             balances = [int(value or 0) for value in client.mget(ACCOUNTS)]

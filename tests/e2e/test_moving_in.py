@@ -78,7 +78,9 @@ def watch(client, start, count):
 
 
 def import_words(system, location, port, *words):
-    return [*system.command, "import", location, "--to", f"{LOOPBACK}:{port}", *words]
+    # The default progress file is in the working directory, which tests share.
+    state = ["--state", system.data / "import.json"]
+    return [*system.command, "import", location, "--to", f"{LOOPBACK}:{port}", *state, *words]
 
 
 def run_import(system, location, port, *words):
