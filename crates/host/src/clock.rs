@@ -19,10 +19,10 @@ static HEARS_MAJORITY: AtomicBool = AtomicBool::new(false);
 
 /// The clock of leases and timeouts. It runs while the process is stopped and while the machine sleeps, but may stand still while a
 /// hypervisor pauses the machine. `raft.lease_reads = false` is for such machines.
+#[inline]
 #[must_use]
 pub fn now() -> Mono {
-    let time = platform::since_boot();
-    Mono(time.as_secs().saturating_mul(1_000_000_000).saturating_add(time.subsec_nanos().into()))
+    Mono(platform::since_boot_ns())
 }
 
 /// The cluster time, by which everything expires. It jumps only when a majority of wall clocks does.
@@ -32,6 +32,7 @@ pub fn wall() -> WallMs {
 }
 
 /// The cluster time at a recent reading of `now`.
+#[inline]
 #[must_use]
 pub fn wall_at(now: Mono) -> WallMs {
     cluster_offset().wall(now)
@@ -43,6 +44,7 @@ pub(crate) fn is_compared() -> bool {
 }
 
 /// The offset of `wall` to `now`.
+#[inline]
 pub(crate) fn cluster_offset() -> WallOffset {
     match CLUSTER_TIME.load(Acquire) {
         UNKNOWN => machine_offset(),

@@ -8,8 +8,7 @@
 //! rare: an item that matters only with a later one causes none, and a receiver that waits for the disk sleeps through
 //! other items.
 //!
-//! A sender can also avoid the wake-up: `hand_over` reports that the receiver sleeps, and the sender does its work
-//! (`worker::Stage`).
+//! A sender can also avoid the wake-up: while the receiver sleeps, it may `claim` the items and do the work (`worker::Stage`).
 
 use crate::clock;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -35,8 +34,14 @@ struct Queue<T> {
 }
 
 impl<T> Queue<T> {
-    fn push(&mut self, hurry: Hurry, f: impl FnOnce(&mut Vec<T>)) {
-        f(&mut self.items);
+    /// Leaves `items` empty.
+    #[inline]
+    fn push(&mut self, hurry: Hurry, items: &mut Vec<T>) {
+        if self.items.is_empty() {
+            std::mem::swap(&mut self.items, items)
+        } else {
+            self.items.append(items)
+        }
         self.hurry = self.hurry.max(hurry);
     }
 
@@ -50,12 +55,13 @@ impl<T> Queue<T> {
         if self.stop { Round::Stop } else { Round::Go }
     }
 
-    /// Whether the queued items must be handled at once, by the receiver or by a sender.
-    fn is_due(&self) -> bool {
-        match self.hurry {
-            Hurry::Later => false,
-            Hurry::Soon => self.quiet_until.is_none_or(|until| clock::now() >= until),
-            Hurry::Now => true,
+    /// Whether the receiver sleeps, and items of this urgency must be handled at once, by it or by a sender.
+    #[inline]
+    fn is_due(&self, hurry: Hurry) -> bool {
+        match (self.asleep, hurry) {
+            (Asleep::No, _) | (_, Hurry::Later) | (Asleep::Quietly, Hurry::Soon) => false,
+            (Asleep::Lightly, Hurry::Soon) => self.quiet_until.is_none_or(|until| clock::now() >= until),
+            (_, Hurry::Now) => true,
         }
     }
 }
@@ -83,25 +89,17 @@ pub enum Hurry {
 }
 
 impl<T> Shared<T> {
+    #[inline]
     fn lock(&self) -> MutexGuard<'_, Queue<T>> {
         // A thread that panicked under the lock was only pushing, so the queue is intact.
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Changes the queue. Also returns whether the receiver sleeps and has to handle the change.
-    fn change(&self, hurry: Hurry, f: impl FnOnce(&mut Queue<T>)) -> (MutexGuard<'_, Queue<T>>, bool) {
+    #[inline]
+    fn change_and_wake(&self, hurry: Hurry, f: impl FnOnce(&mut Queue<T>)) {
         let mut queue = self.lock();
         f(&mut queue);
-        let due = match queue.asleep {
-            Asleep::No => false,
-            Asleep::Quietly => hurry == Hurry::Now,
-            Asleep::Lightly => hurry > Hurry::Later && queue.is_due(),
-        };
-        (queue, due)
-    }
-
-    fn change_and_wake(&self, hurry: Hurry, f: impl FnOnce(&mut Queue<T>)) {
-        let (mut queue, due) = self.change(hurry, f);
+        let due = hurry > Hurry::Later && queue.is_due(queue.hurry);
         if due {
             queue.asleep = Asleep::No;
         }
@@ -146,20 +144,24 @@ impl<T> Inbox<T> {
 
     /// Sends one thing.
     pub fn send(&self, item: T) {
-        self.0.change_and_wake(Hurry::Soon, |queue| queue.push(Hurry::Soon, |items| items.push(item)));
+        self.send_with(item, Hurry::Soon);
+    }
+
+    /// The same with another urgency.
+    #[inline]
+    pub fn send_with(&self, item: T, hurry: Hurry) {
+        self.0.change_and_wake(hurry, |queue| {
+            queue.items.push(item);
+            queue.hurry = queue.hurry.max(hurry);
+        });
     }
 
     /// Sends everything in `items`, in order, and leaves it empty.
+    #[inline]
     pub fn send_all(&self, items: &mut Vec<T>, hurry: Hurry) {
         if !items.is_empty() {
-            self.0.change_and_wake(hurry, |queue| queue.push(hurry, |all| all.append(items)));
+            self.0.change_and_wake(hurry, |queue| queue.push(hurry, items));
         }
-    }
-
-    /// The same without a wake-up. If it returns true, the receiver sleeps, and the sender must wake it or do its work.
-    #[must_use]
-    pub(crate) fn hand_over(&self, items: &mut Vec<T>, hurry: Hurry) -> bool {
-        !items.is_empty() && self.0.change(hurry, |queue| queue.push(hurry, |all| all.append(items))).1
     }
 
     /// Whether the receiver sleeps.
@@ -212,25 +214,47 @@ impl<T> Outlet<T> {
         self.0.lock().take(out);
     }
 
-    /// The same if an item is due, for a sender that does the receiver's work. Returns whether one was.
-    pub(crate) fn take_due(&self, out: &mut Vec<T>) -> bool {
+    /// Queues `items` like `Inbox::send_all`.
+    pub(crate) fn send_all(&self, items: &mut Vec<T>, hurry: Hurry) {
+        self.0.change_and_wake(hurry, |queue| queue.push(hurry, items));
+    }
+
+    /// Queues `items` without a wake-up. If it returns true, the receiver sleeps, and the sender must wake it or do its work.
+    #[must_use]
+    pub(crate) fn hand_over(&self, items: &mut Vec<T>, hurry: Hurry) -> bool {
         let mut queue = self.0.lock();
-        let due = queue.is_due();
-        if due {
-            queue.take(out);
+        queue.push(hurry, items);
+        queue.is_due(queue.hurry)
+    }
+
+    /// For a sender that can do the receiver's work. If `items` or the queued ones are due, puts those before `items` and returns true.
+    /// Otherwise it queues `items`.
+    #[inline]
+    #[must_use]
+    pub(crate) fn claim(&self, items: &mut Vec<T>, hurry: Hurry) -> bool {
+        let mut queue = self.0.lock();
+        let is_due = queue.is_due(queue.hurry.max(hurry));
+        if !is_due || !queue.items.is_empty() {
+            queue.push(hurry, items);
         }
-        due
+        if is_due && items.is_empty() {
+            queue.take(items);
+        }
+        is_due
     }
 
-    /// Whether something is due.
-    pub fn is_due(&self) -> bool {
-        self.0.lock().is_due()
-    }
-
-    /// For this long, only `Hurry::Now` is due while the receiver sleeps.
-    pub(crate) fn quieten(&self, quiet: Duration) {
-        let until = (!quiet.is_zero()).then(|| clock::now() + quiet);
-        self.0.lock().quiet_until = until;
+    /// Ends a sender's turn, and returns whether something is due. Its `turn` is dropped under the queue's lock, so a sender that
+    /// has failed to take one has either queued its items before this check, or gets a turn when it tries again. After a step, only
+    /// `Hurry::Now` is due until `quiet_until`.
+    #[inline]
+    #[must_use]
+    pub(crate) fn release(&self, turn: impl Sized, quiet_until: Option<Option<Mono>>) -> bool {
+        let mut queue = self.0.lock();
+        if let Some(until) = quiet_until {
+            queue.quiet_until = until;
+        }
+        drop(turn);
+        queue.is_due(queue.hurry)
     }
 
     /// Wakes the receiver.

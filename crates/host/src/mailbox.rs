@@ -322,6 +322,7 @@ pub struct Wakes {
     mailboxes: Vec<Arc<Mailbox>>,
     /// Ordered by node. The lists keep their allocations from round to round.
     messages: Vec<(NodeId, Vec<PeerMessage>)>,
+    has_messages: bool,
 }
 
 impl Wakes {
@@ -334,22 +335,32 @@ impl Wakes {
     }
 
     /// Sends a message to a peer at the end of the round.
+    #[inline(always)]
     pub fn send(&mut self, to: NodeId, message: PeerMessage) {
-        let at = self.messages.binary_search_by_key(&to, |(node, _)| *node).unwrap_or_else(|at| {
-            self.messages.insert(at, (to, Vec::new()));
-            at
-        });
-        self.messages[at].1.push(message);
+        self.messages_to(to).push(message);
     }
 
-    /// The peers that have messages in this round.
-    fn addressed(&mut self) -> impl Iterator<Item = &mut (NodeId, Vec<PeerMessage>)> {
-        self.messages.iter_mut().filter(|(_, messages)| !messages.is_empty())
+    fn messages_to(&mut self, to: NodeId) -> &mut Vec<PeerMessage> {
+        self.has_messages = true;
+        let at = self.messages.iter().position(|(node, _)| *node >= to).unwrap_or(self.messages.len());
+        if self.messages.get(at).is_none_or(|(node, _)| *node != to) {
+            self.messages.insert(at, (to, Vec::new()));
+        }
+        &mut self.messages[at].1
+    }
+
+    /// Passes the messages of each peer that has some to `send`, which leaves them empty.
+    #[inline(always)]
+    fn send_messages(&mut self, mut send: impl FnMut(NodeId, &mut Vec<PeerMessage>)) {
+        if std::mem::take(&mut self.has_messages) {
+            self.messages.iter_mut().filter(|(_, it)| !it.is_empty()).for_each(|(to, messages)| send(*to, messages));
+        }
     }
 
     /// Ends a worker's round. Those are few and large, so the worker writes to idle links itself.
+    #[inline]
     pub(crate) fn finish_round(&mut self, peers: &Peers) {
-        self.addressed().for_each(|(to, messages)| peers.send_round(*to, messages));
+        self.send_messages(|to, messages| peers.send_round(to, messages));
         self.finish(peers);
     }
 
@@ -363,13 +374,18 @@ impl Wakes {
     }
 
     /// Ends the round.
+    #[inline(always)]
     pub fn finish(&mut self, peers: &Peers) {
+        if self.has_messages || !self.mailboxes.is_empty() {
+            self.wake_and_send(peers);
+        }
+    }
+
+    fn wake_and_send(&mut self, peers: &Peers) {
         self.mailboxes.iter().for_each(|mailbox| mailbox.wake());
         self.mailboxes.clear();
-        for (to, messages) in self.addressed() {
-            // Forwarded requests, which may be refused, do not come this way.
-            peers.send_all(*to, messages);
-        }
+        // Forwarded requests, which may be refused, do not come this way.
+        self.send_messages(|to, messages| drop(peers.send_all(to, messages)));
     }
 }
 

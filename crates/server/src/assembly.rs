@@ -428,8 +428,7 @@ fn start_worker(
     let machine = ConsensusMachine::new(node.clone(), worker, side, log, tick);
     let consensus = Arc::new(ConsensusStage::new(queues.consensus, machine));
     // Weak: the machine holds the node.
-    let stage: Weak<dyn Step> = Arc::downgrade(&consensus) as Weak<dyn Step>;
-    node.workers[worker].set_consensus_stage(stage);
+    node.workers[worker].set_consensus_stage(Arc::downgrade(&consensus) as Weak<dyn Step<_>>);
     let config = StateConfig {
         transfer: transfer_config(&node.config),
         sweep_interval: SWEEP_INTERVAL,

@@ -77,6 +77,14 @@ pub fn since_boot() -> Duration {
     read_clock(os::BOOT_CLOCK)
 }
 
+/// The same in nanoseconds, which overflow after 584 years.
+#[must_use]
+#[inline]
+pub fn since_boot_ns() -> u64 {
+    let time = clock_gettime(os::BOOT_CLOCK);
+    (time.tv_sec as u64).wrapping_mul(1_000_000_000).wrapping_add(time.tv_nsec as u64)
+}
+
 /// The CPU time that the calling thread has used. It costs a system call.
 #[must_use]
 pub fn thread_cpu_time() -> Duration {

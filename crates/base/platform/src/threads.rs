@@ -8,6 +8,7 @@ use std::thread::{Builder, JoinHandle};
 pub struct AbortOnPanic;
 
 impl Drop for AbortOnPanic {
+    #[inline]
     fn drop(&mut self) {
         if std::thread::panicking() {
             std::process::abort();

@@ -85,7 +85,7 @@ fn put_wide_varint(out: &mut Vec<u8>, v: u64) {
 ///
 /// # Errors
 /// `Truncated` at the end, `Malformed` beyond 64 bits.
-#[inline]
+#[inline(always)]
 pub fn peek_varint(bytes: &[u8]) -> Result<(u64, usize), DecodeError> {
     match *bytes {
         [first @ ..0x80, ..] => Ok((first.into(), 1)),
@@ -193,7 +193,7 @@ impl Reader {
     }
 
     /// Skips `expected` if those bytes come next, and returns whether they did.
-    #[inline]
+    #[inline(always)]
     pub fn skip_if(&mut self, expected: &[u8]) -> bool {
         let is_next = self.bytes[self.at..].starts_with(expected);
         self.at += if is_next { expected.len() } else { 0 };
@@ -213,6 +213,22 @@ impl Reader {
             }
             _ => self.long_varint(),
         }
+    }
+
+    /// `N` LEB128 numbers in a row.
+    ///
+    /// # Errors
+    /// As for [`varint`](Reader::varint).
+    #[inline]
+    pub fn varints<const N: usize>(&mut self) -> Result<[u64; N], DecodeError> {
+        let (mut numbers, mut rest) = ([0; N], &self.bytes[self.at..]);
+        for number in &mut numbers {
+            let length;
+            (*number, length) = peek_varint(rest)?;
+            rest = &rest[length..];
+        }
+        self.at = self.bytes.len() - rest.len();
+        Ok(numbers)
     }
 
     fn long_varint(&mut self) -> Result<u64, DecodeError> {
@@ -264,6 +280,18 @@ mod tests {
                 out.push(following);
             }
         }
+    }
+
+    #[test]
+    fn a_row_of_varints_is_read_whole_or_not_at_all() {
+        let (numbers, mut out) = ([0, 300, u64::MAX, 1 << 40], Vec::new());
+        numbers.iter().for_each(|number| out.put_varint(*number));
+        for length in 0..out.len() {
+            assert_eq!(Reader::new(Bytes::copy_from_slice(&out[..length])).varints::<4>(), Err(DecodeError::Truncated));
+        }
+        out.put_u8(7);
+        let mut reader = Reader::new(out.into());
+        assert_eq!((reader.varints(), reader.u8()), (Ok(numbers), Ok(7)));
     }
 
     #[test]

@@ -77,6 +77,7 @@ impl Clock {
     }
 
     /// Advances `now` to the caller's clock, never backwards.
+    #[inline]
     pub fn observe(&mut self, now: Mono) {
         self.now = self.now.max(now);
     }
@@ -114,7 +115,7 @@ impl Clock {
     pub fn heard_leader(&mut self, asked: Duration) {
         self.guard_for(if asked.is_zero() { self.guard } else { asked });
         let (now, guard_until, heartbeat) = (self.now, self.guard_until, self.heartbeat);
-        self.suspicion = self.suspicion.take().filter(|s| now < s.since + heartbeat);
+        self.suspicion.take_if(|s| now >= s.since + heartbeat);
         if let Some(s) = &mut self.suspicion {
             s.next = guard_until + s.delay;
         }

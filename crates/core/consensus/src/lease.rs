@@ -22,12 +22,16 @@
 use crate::config::Config;
 use crate::membership::majority;
 use crate::message::Membership;
+use smallvec::SmallVec;
 use std::ops::Range;
 use std::time::Duration;
 use stdx::{Mono, NodeId};
 
 /// How long the configured timing applies after a late answer of the quorum.
 const LONG_FOR: Duration = Duration::from_secs(10);
+
+/// The leader's own share of a lease, which never ends. It decides only where the leader is the sole voter.
+const SOLE_VOTER: Mono = Mono(u64::MAX);
 
 /// A lease, and the vote guard that protects it.
 #[derive(Clone, Copy, Debug)]
@@ -131,7 +135,7 @@ impl Lease {
     }
 
     fn granted_by(&self, membership: &Membership) -> Option<Mono> {
-        self.of_quorum(membership, Mono(u64::MAX), |echo| echo.until)
+        self.of_quorum(membership, SOLE_VOTER, |echo| echo.until)
     }
 
     /// Asserts that the lease follows from the echoes and this membership.
@@ -178,16 +182,22 @@ impl Lease {
     /// When the lease expires, unless it is revoked.
     #[inline]
     pub fn end(&self, now: Mono) -> Option<Mono> {
-        // Only a sole voter's lease is limited by its own share: no echo is from the future.
-        self.granted.map(|until| until.min(now + self.long.lease))
+        self.granted.map(|until| if until == SOLE_VOTER { now + self.long.lease } else { until })
     }
 
     /// The latest time that a quorum has reached. `own` is the leader's.
     fn of_quorum(&self, membership: &Membership, own: Mono, of_peer: impl Fn(&Echo) -> Mono) -> Option<Mono> {
         let reached = |half: &[NodeId]| {
-            let time = |id: &NodeId| if *id == self.leader { Some(own) } else { self.echo(*id).map(&of_peer) };
-            let enough = |s: &Mono| half.iter().filter_map(time).filter(|other| other >= s).count() >= majority(half);
-            half.iter().filter_map(time).filter(enough).max()
+            let mut times = SmallVec::<[Mono; 8]>::new();
+            for id in half {
+                let time = if *id == self.leader { Some(own) } else { self.echo(*id).map(&of_peer) };
+                if let Some(time) = time {
+                    times.push(time);
+                }
+            }
+            let times = &times[..];
+            let enough = |time: &Mono| times.iter().filter(|other| *other >= time).count() >= majority(half);
+            times.iter().copied().filter(enough).max()
         };
         let incoming = reached(&membership.voters)?;
         if membership.voters_outgoing.is_empty() {

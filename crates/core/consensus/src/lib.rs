@@ -16,15 +16,14 @@
 //! - **lease reads**: `lease` measures from the moment a message was sent;
 //! - **decoding**: peers' bytes are never parsed with protobuf. Membership changes travel in our own encoding;
 //! - **message order**: a message's kind determines the state that must be durable before it is sent (`outbox`);
-//! - **output**: its `Ready` is not used. New entries are taken from its unstable log, and committed ones from the cache
-//!   (`group::output`).
+//! - **output**: its `Ready` is not used. New and committed entries are taken from the cache (`group::output`);
+//! - **steady replication**: while followers keep up, entries and acknowledgements bypass its messages (`steady`).
 //!
 //! Invariants: no clock, no randomness of its own, no I/O; entries are bytes; the same calls give the same results;
 //! `start <= applied <= committed <= last` after every call, in release too. The module `group` lists the rest.
 //!
 //! Not here: which groups exist, where entries are kept, what they mean, how snapshots travel.
 
-mod append;
 mod barrier;
 mod check;
 mod clock;
@@ -38,6 +37,7 @@ mod membership;
 mod message;
 mod outbox;
 mod ready;
+mod steady;
 mod writes;
 
 #[cfg(test)]
@@ -50,4 +50,4 @@ pub use group::{Group, PeerProgress, Role};
 pub use log::{LogUnavailable, OlderEntries};
 pub use membership::{ChangeKind, MembershipChange, Transition};
 pub use message::{Entry, EntryKind, HardState, Membership, Message, MessageKind, SnapshotMeta};
-pub use ready::{Persist, Position, Ready, Restored};
+pub use ready::{Messages, Persist, Position, Ready, Restored};

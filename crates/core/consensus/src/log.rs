@@ -1,14 +1,14 @@
 //! The log as raft-rs reads it: a cache of recent entries in memory, over the caller's log on disk.
 //!
 //! Invariants: `start < cache_first`, and the cache holds exactly `cache_first..=last`. Entries appended by this process stay
-//! cached until they are durable and applied. No offered snapshot is older than `start`.
+//! cached until they are durable and applied, so `cache_first <= first_unwritten <= last + 1`. No offered snapshot is older than `start`.
 
 use crate::convert::{entry_to_raft, hard_state_to_raft, snapshot_to_raft};
 use crate::message::{Entry, SnapshotMeta};
-use crate::ready::Restored;
+use crate::ready::{Position, Restored};
 use raft::eraftpb;
 use raft::{GetEntriesContext, RaftState, Storage, StorageError};
-use std::cell::RefCell;
+use std::cell::{OnceCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use stdx::NodeId;
 
@@ -48,11 +48,13 @@ pub(crate) struct Log<L> {
     cache: VecDeque<Entry>,
     cache_first: u64,
     cache_bytes: usize,
+    /// The entries from here on have not been emitted to be persisted.
+    first_unwritten: u64,
     older: L,
     initial: RaftState,
     offered: BTreeMap<NodeId, SnapshotMeta>,
     wanted: RefCell<BTreeSet<NodeId>>,
-    fault: RefCell<Option<LogUnavailable>>,
+    fault: OnceCell<LogUnavailable>,
 }
 
 fn footprint(entry: &Entry) -> usize {
@@ -67,11 +69,12 @@ impl<L: OlderEntries> Log<L> {
             cache: VecDeque::new(),
             cache_first: restored.last.0 + 1,
             cache_bytes: 0,
+            first_unwritten: restored.last.0 + 1,
             older,
             initial: RaftState::new(hard_state_to_raft(&restored.hard_state), restored.membership.to_raft()),
             offered: BTreeMap::new(),
             wanted: RefCell::new(BTreeSet::new()),
-            fault: RefCell::new(None),
+            fault: OnceCell::new(),
         }
     }
 
@@ -79,40 +82,83 @@ impl<L: OlderEntries> Log<L> {
         self.start
     }
 
+    #[inline]
+    pub fn last(&self) -> Position {
+        Position { index: self.last.0, term: self.last.1 }
+    }
+
+    #[inline]
+    pub fn first_unwritten(&self) -> u64 {
+        self.first_unwritten
+    }
+
+    /// Whether the entry that is now at `index` has been emitted to be persisted.
+    #[inline]
+    pub fn is_written(&self, index: u64) -> bool {
+        index < self.first_unwritten
+    }
+
+    #[inline]
+    pub fn unwritten(&self) -> impl Iterator<Item = &Entry> {
+        (self.first_unwritten..=self.last.0).map(|index| self.cached(index))
+    }
+
+    #[inline]
+    pub fn copy_unwritten(&self) -> Vec<Entry> {
+        self.read(self.first_unwritten, self.last.0 + 1, u64::MAX)
+    }
+
+    /// The entries to persist next.
+    #[inline]
+    pub fn take_unwritten(&mut self) -> Vec<Entry> {
+        let entries = self.copy_unwritten();
+        self.first_unwritten = self.last.0 + 1;
+        entries
+    }
+
+    #[inline]
+    fn cached(&self, index: u64) -> &Entry {
+        &self.cache[usize::try_from(index - self.cache_first).unwrap_or(usize::MAX)]
+    }
+
     pub fn older(&self) -> &L {
         &self.older
     }
 
     /// The first read error. After one, no output of raft-rs may leave the group.
+    #[inline]
     pub fn fault(&self) -> Option<LogUnavailable> {
-        self.fault.borrow().clone()
+        self.fault.get().cloned()
     }
 
     pub fn is_faulty(&self) -> bool {
-        self.fault.borrow().is_some()
+        self.fault.get().is_some()
     }
 
     fn fail(&self, error: LogUnavailable) {
-        self.fault.borrow_mut().get_or_insert(error);
+        self.fault.get_or_init(|| error);
     }
 
-    /// Appends, truncating any entries from the first one's index on.
-    pub fn append(&mut self, entries: &[Entry]) {
-        let (Some(first), Some(last)) = (entries.first(), entries.last()) else {
-            return;
-        };
-        assert!(first.index > self.start.0, "entry {} is not after the log's start {}", first.index, self.start.0);
-        assert!(first.index <= self.last.0 + 1, "entry {} leaves a gap after {}", first.index, self.last.0);
-        while self.cache.back().is_some_and(|e| e.index >= first.index) {
-            self.cache_bytes -= self.cache.pop_back().as_ref().map_or(0, footprint);
+    /// Appends an entry in place of any from its index on.
+    #[inline]
+    pub fn append(&mut self, entry: Entry) {
+        if entry.index != self.last.0 + 1 {
+            self.truncate(entry.index);
         }
-        self.cache_first = self.cache_first.min(first.index);
-        for entry in entries {
-            self.cache_bytes += footprint(entry);
-            self.cache.push_back(entry.clone());
+        self.cache_bytes += footprint(&entry);
+        self.last = (entry.index, entry.term);
+        self.cache.push_back(entry);
+    }
+
+    #[cold]
+    fn truncate(&mut self, first: u64) {
+        assert!(first > self.start.0, "entry {first} is not after the log's start {}", self.start.0);
+        assert!(first <= self.last.0, "entry {first} leaves a gap after {}", self.last.0);
+        while let Some(entry) = self.cache.pop_back_if(|entry| entry.index >= first) {
+            self.cache_bytes -= footprint(&entry);
         }
-        self.last = (last.index, last.term);
-        assert_eq!(self.cache_first + self.cache.len() as u64, last.index + 1, "appended entries are consecutive");
+        self.cache_first = self.cache_first.min(first);
+        self.first_unwritten = self.first_unwritten.min(first);
     }
 
     /// Drops the oldest entries up to `limit` while the cache exceeds `keep_bytes`.
@@ -143,7 +189,7 @@ impl<L: OlderEntries> Log<L> {
         self.start = (index, term);
         self.last = (index, term);
         self.cache.clear();
-        self.cache_first = index + 1;
+        (self.cache_first, self.first_unwritten) = (index + 1, index + 1);
         self.cache_bytes = 0;
         self.offered.clear();
     }
@@ -174,6 +220,7 @@ impl<L: OlderEntries> Log<L> {
     pub fn check_invariants(&self) {
         assert!(self.start.0 < self.cache_first, "the cache holds no compacted entry");
         assert_eq!(self.cache_first + self.cache.len() as u64, self.last.0 + 1, "the cache ends with the last entry");
+        assert!((self.cache_first..=self.last.0 + 1).contains(&self.first_unwritten), "unwritten entries are cached");
         assert!(
             self.offered.values().all(|meta| meta.index >= self.start.0),
             "the log continues every offered snapshot"
@@ -182,7 +229,15 @@ impl<L: OlderEntries> Log<L> {
 
     /// The entries in `low..high`, cut after about `max_bytes` of payload, but at least one. If durable entries cannot be read,
     /// the result is short, and the recorded fault suppresses all further output.
+    #[inline]
     pub fn read(&self, low: u64, high: u64, max_bytes: u64) -> Vec<Entry> {
+        if high == low + 1 && low >= self.cache_first {
+            return vec![self.cached(low).clone()];
+        }
+        self.read_many(low, high, max_bytes)
+    }
+
+    fn read_many(&self, low: u64, high: u64, max_bytes: u64) -> Vec<Entry> {
         assert!(self.start.0 < low && high <= self.last.0 + 1, "the log does not hold all of {low}..{high}");
         let mut out = Vec::new();
         if low < self.cache_first {
@@ -193,8 +248,7 @@ impl<L: OlderEntries> Log<L> {
             }
         }
         let mut bytes: u64 = out.iter().map(|entry| entry.data.len() as u64).sum();
-        for index in low.max(self.cache_first)..high {
-            let entry = &self.cache[usize::try_from(index - self.cache_first).unwrap_or(usize::MAX)];
+        for entry in (low.max(self.cache_first)..high).map(|index| self.cached(index)) {
             bytes += entry.data.len() as u64;
             if bytes > max_bytes && !out.is_empty() {
                 break;

@@ -13,14 +13,15 @@
 //! held message waits for.
 
 use crate::message::{Message, MessageKind};
+use crate::ready::Messages;
 use std::collections::VecDeque;
 
 #[derive(Debug, Default)]
 pub(crate) struct Outbox {
-    fresh: Vec<Message>,
+    fresh: Messages,
     /// Each message with the persist number that it waits for, in ascending order.
-    held: VecDeque<(u64, Message)>,
-    released: Vec<Message>,
+    held: VecDeque<(u64, Box<Message>)>,
+    released: Messages,
     /// The newest persist emitted, and the newest that changed term or vote.
     newest: u64,
     newest_vote: u64,
@@ -49,13 +50,13 @@ fn claims_only_its_term(kind: MessageKind) -> bool {
 
 impl Outbox {
     #[inline]
-    pub fn push(&mut self, message: Message) {
-        self.fresh.push(message);
+    pub fn push(&mut self, message: impl Into<Box<Message>>) {
+        self.fresh.push(message.into());
     }
 
     /// Answers produced since `mark`, for stamping.
     #[inline]
-    pub fn fresh_since(&mut self, mark: usize) -> &mut [Message] {
+    pub fn fresh_since(&mut self, mark: usize) -> &mut [Box<Message>] {
         &mut self.fresh[mark..]
     }
 
@@ -78,6 +79,7 @@ impl Outbox {
     }
 
     /// A persist was emitted.
+    #[inline]
     pub fn handed_out(&mut self, number: u64, changes_vote: bool) {
         assert!(number > self.newest, "persist {number} was handed out after {}", self.newest);
         self.newest = number;
@@ -87,18 +89,18 @@ impl Outbox {
     }
 
     /// Everything up to `number` is durable.
+    #[inline]
     pub fn durable(&mut self, number: u64) {
         assert!(number <= self.newest, "persist {number} is reported durable, but only {} was handed out", self.newest);
         self.durable = self.durable.max(number);
-        while self.held.front().is_some_and(|(needs, _)| *needs <= self.durable)
-            && let Some((_, message)) = self.held.pop_front()
-        {
+        while let Some((_, message)) = self.held.pop_front_if(|(needs, _)| *needs <= self.durable) {
             self.released.push(message);
         }
     }
 
     /// Moves the messages that may be sent into `out`, which is empty, sorted by receiver and in order for each.
-    pub fn take(&mut self, out: &mut Vec<Message>) {
+    #[inline]
+    pub fn take(&mut self, out: &mut Messages) {
         std::mem::swap(out, &mut self.released);
         for message in self.fresh.drain(..) {
             let needs = if claims_only_its_term(message.kind) { self.newest_vote } else { self.newest };

@@ -61,15 +61,18 @@ pub struct Persist {
     /// The state machine and the log are to be replaced by this snapshot, whose data is already here. The log then
     /// begins after it. Entries emitted before and not yet applied are void. Report it persisted only when the state
     /// machine's switch is durable too: from then on everything up to its index counts as applied.
-    pub install: Option<SnapshotMeta>,
+    pub install: Option<Box<SnapshotMeta>>,
 }
+
+/// Messages are boxed, because each passes through several queues.
+pub type Messages = Vec<Box<Message>>;
 
 /// One batch of output. All of it must be acted on.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct Ready {
     /// To be sent at once: the state that they claim is durable. Any may be lost. A leader's appends are here before its own disk
     /// has the entries (Raft dissertation, 10.2.1); messages that depend on `persist` are held until `persisted`.
-    pub messages: Vec<Message>,
+    pub messages: Messages,
     /// To be made durable.
     pub persist: Option<Persist>,
     /// Committed entries, each exactly once and in order. Only entries that are durable *here* are emitted, also on a leader
@@ -85,13 +88,14 @@ pub struct Ready {
     pub rejoined: Vec<NodeId>,
     /// Peers that need a snapshot: answer with `provide_snapshot`. Repeated while it is not provided.
     pub snapshot_wanted: Vec<NodeId>,
+    /// Unless this is set, there is no further batch before the group gets another input.
+    pub may_continue: bool,
 }
 
 impl Ready {
     /// Whether every list and the persist have been taken.
     pub(crate) fn is_drained(&self) -> bool {
-        let Ready { messages, persist, committed, role_changed: _, barriers, barriers_lost, rejoined, snapshot_wanted } =
-            self;
+        let Ready { messages, persist, committed, barriers, barriers_lost, rejoined, snapshot_wanted, .. } = self;
         persist.is_none()
             && messages.len()
                 + committed.len()

@@ -135,7 +135,7 @@ pub enum ConsensusInput {
         /// Their claim to the reserve of a full disk. Unless the disks are full, it is `Growth`.
         claim: Claim,
     },
-    /// The write set of this ticket is durable.
+    /// The write sets up to this ticket are durable.
     Persisted(u64),
     /// The state side has applied a shard up to `applied`, and has `flushed` durably in the engine.
     Applied {
@@ -222,7 +222,7 @@ impl ConsensusInput {
 pub enum ConsensusOutput {
     /// Send to a peer.
     Send(NodeId, PeerMessage),
-    /// Make durable, then answer `Persisted(ticket)`. Tickets rise by one.
+    /// Make durable, then answer `Persisted` with this ticket or a later one. Tickets rise by one.
     Persist(u64, WriteSet),
     /// Tell the state side.
     State(StateEvent),

@@ -74,7 +74,7 @@ pub use read::{Attempt, Read, ReadTerms, RunReader, SnapshotRead, is_in_memory, 
 pub use recent_messages::{MESSAGE_WAIT_MAX, RecentMessages};
 pub use replica::WaitReason;
 pub use requested_check::{CheckResult, RequestedCheck};
-pub use routes::{RouteTable, Shared};
+pub use routes::{CachedTable, RouteTable, Shared};
 pub use shared::ShardHandle;
 pub use space::{Claim, Space};
 pub use state::coordination::Limits as CoordinationLimits;

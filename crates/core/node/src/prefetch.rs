@@ -20,6 +20,7 @@ pub fn prefetch_commands(handle: &ShardHandle, commands: &[(u16, &Command)]) {
 }
 
 /// Prefetches the first key of each command among the inputs of a worker's round.
+#[inline]
 pub fn prefetch_tasks<R>(table: &RouteTable, inputs: &[StateInput<R>]) {
     let batches = || inputs.iter().map(|input| if let StateInput::Tasks(tasks) = input { &tasks[..] } else { &[] });
     let count = batches().map(<[_]>::len).sum::<usize>().min(TASKS_MAX);

@@ -276,3 +276,28 @@ impl Shared {
         self.version.fetch_add(1, Release);
     }
 }
+
+/// One thread's copy of the route table, which takes no lock while the table stays the same. It keeps removed replicas in memory until
+/// it is refreshed.
+#[derive(Debug)]
+pub struct CachedTable {
+    version: u64,
+    table: Arc<RouteTable>,
+}
+
+impl CachedTable {
+    /// A copy of the current table.
+    #[must_use]
+    pub fn new(shared: &Shared) -> CachedTable {
+        CachedTable { version: shared.version(), table: shared.table() }
+    }
+
+    /// The current table.
+    #[inline]
+    pub fn refresh(&mut self, shared: &Shared) -> &RouteTable {
+        if self.version != shared.version() {
+            *self = CachedTable::new(shared);
+        }
+        &self.table
+    }
+}

@@ -466,7 +466,7 @@ impl Staging<'_> {
     /// Writes the changed counters and the budget, as absolute values.
     pub(crate) fn seal(&mut self) {
         debug_assert!(self.draft.saved.is_empty(), "every savepoint ends before its entry is sealed");
-        for (keyspace, slot) in std::mem::take(&mut self.draft.counts) {
+        while let Some((keyspace, slot)) = self.draft.counts.pop_first() {
             if let Some(n) = self.overlay.numbers.counts.get(&(keyspace, slot)).copied() {
                 self.put_number(&records::count_key(keyspace, slot), n);
             }

@@ -203,6 +203,13 @@ impl Watches {
         std::mem::take(&mut self.ended)
     }
 
+    /// Whether `take_ended` has something.
+    #[inline]
+    #[must_use]
+    pub fn has_ended(&self) -> bool {
+        !self.ended.is_empty()
+    }
+
     /// Registers a watch on `key`. `expire_ms` is the key's expiry if it exists.
     pub(crate) fn add(
         &mut self,

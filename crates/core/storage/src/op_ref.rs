@@ -64,7 +64,12 @@ impl<'a> OpRef<'a> {
     pub fn decode_into(owner: &'a Bytes, offset: usize, out: &mut Vec<OpRef<'a>>) -> Result<(), DecodeError> {
         let rest = &mut owner.get(offset..).ok_or(DecodeError::Truncated)?;
         let count = take_length(rest)?;
-        out.reserve(count.min(rest.len()));
+        let expected = count.min(rest.len());
+        if out.capacity() == 0 {
+            *out = Vec::with_capacity(expected)
+        } else {
+            out.reserve(expected)
+        }
         for _ in 0..count {
             out.push(match *rest.split_off_first().ok_or(DecodeError::Truncated)? {
                 PUT => OpRef::Put(take_bytes(rest)?, SharedSlice { bytes: take_bytes(rest)?, owner }),

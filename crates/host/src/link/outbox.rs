@@ -120,7 +120,7 @@ pub struct Outbox {
 struct Queue {
     lanes: [Messages; LANES.len()],
     /// The connection, while no thread is writing to it.
-    wire: Option<Wire>,
+    wire: Option<Box<Wire>>,
     /// Increases whenever the link goes up or down, so that a sender cannot return the connection of an earlier link.
     generation: u64,
     /// The memory reserved for the requests lane.
@@ -152,7 +152,7 @@ impl Queue {
 
     /// Moves a batch into `out`.
     fn take(&mut self, out: &mut Vec<PeerMessage>) {
-        let is_fragmenting = self.wire.as_ref().is_some_and(Wire::is_fragmenting);
+        let is_fragmenting = self.wire.as_deref().is_some_and(Wire::is_fragmenting);
         for (lane, share) in LANES.into_iter().filter(|(lane, _)| !is_fragmenting || *lane == Lane::Control) {
             let messages = &mut self.lanes[lane as usize];
             if !messages.queue.is_empty() {
@@ -241,7 +241,7 @@ impl Outbox {
     }
 
     /// Returns the connection after the link's task has written its batch.
-    pub fn return_wire(&self, wire: Wire) {
+    pub fn return_wire(&self, wire: Box<Wire>) {
         self.queue.lock().wire = Some(wire);
     }
 
@@ -249,7 +249,7 @@ impl Outbox {
     ///
     /// The runtime runs a woken task next, so each connection's request would get a write of its own. If only requests and published
     /// messages are queued, the connections that are ready run first, and add theirs.
-    pub async fn next_batch(&self, out: &mut Vec<PeerMessage>) -> Option<Wire> {
+    pub async fn next_batch(&self, out: &mut Vec<PeerMessage>) -> Option<Box<Wire>> {
         let may_gather = poll_fn(|cx| self.poll_work(cx).map(|queue| queue.has_only_client_messages())).await;
         if may_gather {
             tokio::task::yield_now().await;
@@ -259,7 +259,7 @@ impl Outbox {
 
     /// Moves a batch into `out` and hands out the connection to write it, or registers the task's waker. Returns `None`
     /// once the outbox is closed and everything has been written.
-    pub fn poll(&self, cx: &mut Context<'_>, out: &mut Vec<PeerMessage>) -> Poll<Option<Wire>> {
+    pub fn poll(&self, cx: &mut Context<'_>, out: &mut Vec<PeerMessage>) -> Poll<Option<Box<Wire>>> {
         let mut queue = ready!(self.poll_work(cx));
         queue.take(out);
         Poll::Ready(queue.wire.take().filter(|wire| !out.is_empty() || has_unwritten(wire)))
@@ -431,11 +431,19 @@ pub(super) fn is_control(message: &PeerMessage) -> bool {
 }
 
 /// The approximate size of a message.
+#[inline]
 pub(super) fn size(message: &PeerMessage) -> usize {
     let payload = match message {
         PeerMessage::Raft { message, .. } | PeerMessage::SnapshotOffer { message, .. } => {
             message.entries.iter().map(|e| e.data.len() + MESSAGE_OVERHEAD).sum()
         }
+        other => payload_size(other),
+    };
+    payload + MESSAGE_OVERHEAD
+}
+
+fn payload_size(message: &PeerMessage) -> usize {
+    match message {
         PeerMessage::Forward { request, .. } => request.work.size_bytes(),
         PeerMessage::ForwardReply { outcome: ForwardedReply::Done(reply, _), .. } => reply.size_bytes(),
         PeerMessage::SnapshotData { chunk, .. } => chunk.pairs.iter().map(|(k, v)| k.len() + v.len()).sum(),
@@ -455,8 +463,7 @@ pub(super) fn size(message: &PeerMessage) -> usize {
             ClientMessage::Subscriptions { counts, .. } | ClientMessage::Filter(FilterMessage::Uncounted(counts)),
         ) => counts.iter().map(|count| count.name.len() + 16).sum(),
         _ => 0,
-    };
-    payload + MESSAGE_OVERHEAD
+    }
 }
 
 /// The outboxes of all peers. The set follows the cluster's membership.

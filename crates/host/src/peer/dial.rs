@@ -231,7 +231,7 @@ async fn carry(
     outbox: &Outbox,
 ) -> LinkError {
     let reader = SharedStream::new(stream);
-    let mut wire = Wire::new(reader.clone(), version, *link);
+    let mut wire = Box::new(Wire::new(reader.clone(), version, *link));
     wire.takes_large_frames = cluster_version_max.allows(Feature::LargeFrames);
     wire.takes_fragments = cluster_version_max.allows(Feature::Fragments);
     wire.sent_bytes = outbox.sent_bytes.clone();

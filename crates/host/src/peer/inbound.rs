@@ -139,8 +139,9 @@ async fn serve(
     let source = stream.remote_addr();
     let observer = witness.map(|witness| Observer::new(witness, theirs.node));
     let end = tokio::select! {
-        end = receive(node, stream, theirs.node, buffer, observer) => end,
+        biased;
         _ = is_replaced => return Ok(()),
+        end = receive(node, stream, theirs.node, buffer, observer) => end,
     };
     node.return_path_down(theirs.node, Some(source));
     match end {
@@ -190,7 +191,7 @@ async fn receive(
     let mut source = Some(stream.remote_addr());
     let outbox = node.peers.outboxes().remove(&from);
     loop {
-        loop {
+        while !(buffer.is_empty() && unpacked.is_empty()) {
             match unpacked.next_message(&mut buffer) {
                 Ok(Some(message)) => {
                     source.take().into_iter().for_each(|source| node.return_path_up(from, source));
@@ -266,7 +267,13 @@ struct Unpacked {
 }
 
 impl Unpacked {
+    #[inline]
+    fn is_empty(&self) -> bool {
+        self.bundle.is_empty() && self.fragments.is_empty()
+    }
+
     /// Decodes the next message that is complete, here or in `buffer`.
+    #[inline]
     fn next_message(&mut self, buffer: &mut BytesMut) -> Result<Option<PeerMessage>, FrameError> {
         loop {
             if !self.bundle.is_empty() {
@@ -291,6 +298,7 @@ impl Unpacked {
 }
 
 /// Decodes a message. Messages share the buffer's allocation, and log entries live long, so what follows a large frame moves to a new one.
+#[inline]
 fn next_message(buffer: &mut BytesMut) -> Result<Option<PeerMessage>, FrameError> {
     let before = buffer.len();
     let message = decode(buffer);

@@ -7,7 +7,7 @@ use crate::{Node, clock};
 
 use cluster::{ForwardedReply, PeerMessage, Request, Work};
 use command::{Fault, Reply};
-use node::{ConsensusInput, LARGE_BYTES, Read, RouteTable, StateInput, Task, worker_of};
+use node::{CachedTable, ConsensusInput, LARGE_BYTES, Read, StateInput, Task, worker_of};
 use std::sync::Arc;
 use stdx::{Mono, NodeId, ShardId};
 
@@ -25,8 +25,7 @@ pub struct Router {
     workers: Vec<Batch>,
     replies: Vec<(u64, ForwardedReply)>,
     wakes: Wakes,
-    table: Arc<RouteTable>,
-    table_version: u64,
+    table: CachedTable,
     recorder: Recorder,
     /// When the batch's first write was queued. The timeouts of all its writes count from then.
     queued_at: Option<Mono>,
@@ -44,24 +43,31 @@ impl Router {
     /// A router for the messages of `from`.
     pub fn new(node: Arc<Node>, from: NodeId) -> Router {
         let workers = node.workers.iter().map(|_| Batch::default()).collect();
-        let (table_version, table) = (node.shared.version(), node.shared.table());
+        let table = CachedTable::new(&node.shared);
         let (wakes, recorder) = (Wakes::default(), Recorder::default());
-        Router { node, from, workers, replies: Vec::new(), wakes, table, table_version, recorder, queued_at: None }
+        Router { node, from, workers, replies: Vec::new(), wakes, table, recorder, queued_at: None }
     }
 
     /// Takes one message.
+    #[inline]
     pub fn take(&mut self, message: PeerMessage) {
         match message {
-            // A gateway has no workers. What is meant for a replica reaches it only from a peer with an outdated map.
-            PeerMessage::Raft { .. } | PeerMessage::Hibernate { .. } | PeerMessage::Unblock { .. }
-                if self.workers.is_empty() => {}
-            PeerMessage::Forward { id, .. } if self.workers.is_empty() => {
-                self.reply(id, ForwardedReply::Failed(Fault::NotLeader { leader: None }));
-            }
-            PeerMessage::Raft { shard, message } => {
+            PeerMessage::Raft { shard, message } if !self.workers.is_empty() => {
                 let batch = self.batch(shard);
                 batch.raft += 1;
                 batch.consensus.push(ConsensusInput::Raft(shard, message));
+            }
+            message => self.take_other(message),
+        }
+    }
+
+    fn take_other(&mut self, message: PeerMessage) {
+        match message {
+            // A gateway has no workers. What is meant for a replica reaches it only from a peer with an outdated map.
+            PeerMessage::Raft { .. } => {}
+            PeerMessage::Hibernate { .. } | PeerMessage::Unblock { .. } if self.workers.is_empty() => {}
+            PeerMessage::Forward { id, .. } if self.workers.is_empty() => {
+                self.reply(id, ForwardedReply::Failed(Fault::NotLeader { leader: None }));
             }
             // `Observer` has taken it.
             PeerMessage::Directory { .. } => {}
@@ -128,9 +134,9 @@ impl Router {
     }
 
     fn submit_tasks(&mut self, worker: usize) {
-        let tasks = std::mem::take(&mut self.workers[worker].tasks);
+        let tasks = &mut self.workers[worker].tasks;
         if !tasks.is_empty() {
-            self.node.submit_local(worker, tasks, &mut self.wakes);
+            self.node.submit_local(worker, std::mem::take(tasks), &mut self.wakes);
         }
     }
 
@@ -166,11 +172,7 @@ impl Router {
             return self.queue(id, request, now);
         }
         let is_first = || is_unordered || !self.node.routing.forwards_under_way(self.from, request.session.client);
-        if self.table_version != self.node.shared.version() {
-            self.table_version = self.node.shared.version();
-            self.table = self.node.shared.table();
-        }
-        let handle = self.table.shards.get(&request.shard);
+        let handle = self.table.refresh(&self.node.shared).shards.get(&request.shard);
         let leader = handle.and_then(|handle| handle.leader());
         let readable = handle.filter(|_| request.work.is_read() && is_first());
         let (budget, now) = (&self.node.memory.budget, clock::now());
@@ -233,7 +235,9 @@ impl Router {
             batch.raft = 0;
             self.submit_tasks(worker);
         }
-        self.node.replied(&mut self.replies, &mut self.wakes);
+        if !self.replies.is_empty() {
+            self.node.replied(&mut self.replies, &mut self.wakes);
+        }
         self.wakes.finish(&self.node.peers);
         for (batch, inbox) in self.workers.iter_mut().zip(&self.node.workers) {
             inbox.send_and_step(&mut batch.consensus, Hurry::Soon);

@@ -8,11 +8,11 @@ use crate::{End, Node, clock, tasks};
 use cluster::PeerMessage;
 use cluster::directories::{DirectoryRecord, Ledger, Meeting, Testimony, is_vote};
 use parking_lot::Mutex;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
-use stdx::{NodeId, ShardId};
+use stdx::{NodeId, ShardId, ShardMap};
 use tokio::sync::{Notify, watch};
 
 /// The least time between two saves, each of which costs two syncs. A copy that is younger than this when its node stops may go unnoticed.
@@ -140,13 +140,15 @@ pub(super) struct Observer {
     witness: Arc<Witness>,
     peer: NodeId,
     round: u64,
-    /// The shards whose votes were noted in this round, since the peer's last announcement.
-    noted: BTreeSet<ShardId>,
+    /// Rises with each round, and with each announcement of the peer.
+    period: u64,
+    /// The period in which each shard's votes were last noted.
+    noted: ShardMap<u64>,
 }
 
 impl Observer {
     pub fn new(witness: Arc<Witness>, peer: NodeId) -> Observer {
-        Observer { witness, peer, round: 0, noted: BTreeSet::new() }
+        Observer { witness, peer, round: 0, period: 1, noted: ShardMap::default() }
     }
 
     /// To be called before the message takes effect.
@@ -154,19 +156,23 @@ impl Observer {
         match message {
             PeerMessage::Raft { shard, message } if is_vote(message) => {
                 let round = self.witness.round.load(Relaxed);
-                if std::mem::replace(&mut self.round, round) != round {
-                    self.noted.clear();
-                }
-                if !self.noted.insert(*shard) {
+                self.period += u64::from(std::mem::replace(&mut self.round, round) != round);
+                if self.noted.get(shard) == Some(&self.period) {
                     return;
                 }
-                self.witness.ledger.lock().note_vote(Some(self.peer), *shard, &node.shared.table().map);
+                let map = &node.shared.table().map;
+                self.witness.ledger.lock().note_vote(Some(self.peer), *shard, map);
+                // The peer chooses the ID, so only shards of the map are kept.
+                let exists = |id: &ShardId| map.shards.contains_key(&id.0);
+                if exists(shard) && self.noted.insert(*shard, self.period).is_none() {
+                    self.noted.retain(|id, _| exists(id));
+                }
             }
             PeerMessage::Directory { json } => {
                 // A record that does not decode comes from a later release.
                 let Some(record) = DirectoryRecord::from_json(json) else { return };
                 self.witness.ledger.lock().witness(self.peer, record);
-                self.noted.clear();
+                self.period += 1;
             }
             _ => return,
         }

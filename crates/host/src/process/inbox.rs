@@ -18,9 +18,9 @@ pub const STALL_LIMIT: Duration = Duration::from_secs(2);
 pub const HEADROOM_MIN_BYTES: u64 = 32 * 1024 * 1024;
 
 /// A state machine that a sender may run on its own thread.
-pub trait Step: Send + Sync {
-    /// Handles the pending inputs, unless another thread is already doing so.
-    fn step(&self);
+pub trait Step<T>: Send + Sync {
+    /// Handles the queued inputs and then these, or else queues them. Leaves `inputs` empty.
+    fn submit(&self, inputs: &mut Vec<T>, hurry: Hurry);
 }
 
 /// The queues of one worker.
@@ -28,7 +28,7 @@ pub struct WorkerInbox {
     /// The inputs of its consensus side.
     pub consensus: Inbox<ConsensusInput>,
     /// The consensus side, for senders that step it themselves.
-    consensus_stage: OnceLock<Weak<dyn Step>>,
+    consensus_stage: OnceLock<Weak<dyn Step<ConsensusInput>>>,
     /// The inputs of its state thread.
     pub state: Inbox<StateInput<Waiter>>,
     /// Tasks queued for the state thread.
@@ -84,18 +84,19 @@ impl WorkerInbox {
     }
 
     /// Registers the consensus side for `send_and_step`.
-    pub fn set_consensus_stage(&self, stage: Weak<dyn Step>) {
+    pub fn set_consensus_stage(&self, stage: Weak<dyn Step<ConsensusInput>>) {
         // It is set once per process.
         let _ = self.consensus_stage.set(stage);
     }
 
     /// Sends inputs to the consensus side and, if its thread is asleep, runs it on the caller's thread. The caller must
     /// hold no lock.
+    #[inline]
     pub(crate) fn send_and_step(&self, inputs: &mut Vec<ConsensusInput>, hurry: Hurry) {
-        if self.consensus.hand_over(inputs, hurry)
-            && let Some(stage) = self.consensus_stage.get().and_then(Weak::upgrade)
-        {
-            stage.step();
+        let may_step = hurry > Hurry::Later && !inputs.is_empty();
+        match self.consensus_stage.get().filter(|_| may_step).and_then(Weak::upgrade) {
+            Some(stage) => stage.submit(inputs, hurry),
+            None => self.consensus.send_all(inputs, hurry),
         }
     }
 }

@@ -19,9 +19,6 @@ const REFUSAL_PAUSE: Duration = Duration::from_millis(100);
 impl Node {
     /// Takes a peer's answers to forwarded requests, and leaves `replies` empty.
     pub(crate) fn replied(self: &Arc<Self>, replies: &mut Vec<(u64, ForwardedReply)>, wakes: &mut Wakes) {
-        if replies.is_empty() {
-            return;
-        }
         self.dispatch(wakes, |dispatcher, out| {
             // Deliveries reserve their memory only after the whole batch.
             let (now, mut batch_memory) = (clock::now(), Vec::new());

@@ -6,7 +6,7 @@
 use super::hop::Milestones;
 use super::timeline::{ClockReading, Query, Report, Timeline};
 use parking_lot::Mutex;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::time::Duration;
 use stdx::{Mono, NodeId, ShardId};
 
@@ -66,45 +66,51 @@ pub(super) struct AnswerRun {
 pub(super) struct Ring<T>(Mutex<Records<T>>);
 
 struct Records<T> {
-    /// The number of records that were overwritten, and so the position of the first.
-    first: usize,
-    kept: VecDeque<(Mono, T)>,
+    /// The number of records so far. The one at a position is kept at `position % RING_RECORDS`.
+    added: usize,
+    newest: Mono,
+    kept: Vec<(Mono, T)>,
 }
 
 impl<T> Default for Ring<T> {
     fn default() -> Ring<T> {
-        Ring(Mutex::new(Records { first: 0, kept: VecDeque::new() }))
+        Ring(Mutex::new(Records { added: 0, newest: Mono(0), kept: Vec::new() }))
     }
 }
 
 impl<T: Copy> Ring<T> {
     /// Moves `records` into the ring.
+    #[inline]
     pub fn take(&self, records: &mut Vec<T>, now: Mono) {
         if records.is_empty() {
             return;
         }
-        let Records { first, kept } = &mut *self.0.lock();
-        let now = kept.back().map_or(now, |(newest, _)| now.max(*newest));
-        for record in records.drain(..) {
-            if kept.len() == RING_RECORDS {
-                kept.pop_front();
-                *first += 1;
+        let Records { added, newest, kept } = &mut *self.0.lock();
+        *newest = now.max(*newest);
+        for record in &*records {
+            match kept.get_mut(*added % RING_RECORDS) {
+                Some(oldest) => *oldest = (*newest, *record),
+                None => kept.push((*newest, *record)),
             }
-            kept.push_back((now, record));
+            *added += 1;
         }
+        records.clear();
     }
 
     /// A copy of the records from `time` on, so that no worker waits for a search.
     fn since(&self, time: Mono) -> Vec<T> {
         let positions = {
-            let Records { first, kept } = &*self.0.lock();
-            first + kept.partition_point(|(added, _)| *added < time)..first + kept.len()
+            let Records { added, kept, .. } = &*self.0.lock();
+            let first = added - kept.len();
+            let before = |records: &[(Mono, T)]| records.partition_point(|(at, _)| *at < time);
+            let (newer, older) = kept.split_at(first % RING_RECORDS);
+            first + before(older) + before(newer)..*added
         };
         let mut copy = Vec::with_capacity(positions.len());
         for start in positions.step_by(COPY_RECORDS) {
-            let Records { first, kept } = &*self.0.lock();
-            let [start, end] = [start, start + COPY_RECORDS].map(|at| at.saturating_sub(*first).min(kept.len()));
-            copy.extend(kept.range(start..end).map(|(_, record)| *record));
+            let Records { added, kept, .. } = &*self.0.lock();
+            let remaining = start.max(added - kept.len())..(start + COPY_RECORDS).min(*added);
+            copy.extend(remaining.map(|position| kept[position % RING_RECORDS].1));
         }
         copy
     }
@@ -126,8 +132,9 @@ impl Journal {
     }
 
     /// Threads that belong to no worker may pass any number.
+    #[inline]
     pub(super) fn rings(&self, worker: usize) -> &Rings {
-        &self.0[worker % self.0.len()]
+        self.0.get(worker).unwrap_or_else(|| &self.0[worker % self.0.len()])
     }
 
     /// Completes the timelines of a query. What has been overwritten stays zero.

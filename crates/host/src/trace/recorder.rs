@@ -28,18 +28,22 @@ pub struct Recorder {
 
 impl Recorder {
     /// The state side is about to handle an input.
+    #[inline]
     pub(crate) fn begin_input<R>(&mut self, input: &StateInput<R>, now: Mono) {
         self.end_step(now);
-        self.step = match input {
-            StateInput::Tasks(_) | StateInput::Returned(_) => Step::Evaluating(now),
+        match input {
+            StateInput::Tasks(_) | StateInput::Returned(_) => self.step = Step::Evaluating(now),
             StateInput::Event(StateEvent::Committed(shard, entries)) => {
-                range_of(*shard, entries).map_or(Step::Other, |range| Step::Applying(range, now))
+                if let Some(range) = range_of(*shard, entries) {
+                    self.step = Step::Applying(range, now);
+                }
             }
-            _ => Step::Other,
-        };
+            _ => {}
+        }
     }
 
     /// Requests may be evaluated from `now` on.
+    #[inline]
     pub(crate) fn begin_evaluation(&mut self, now: Mono) {
         self.end_step(now);
         self.step = Step::Evaluating(now);
@@ -55,25 +59,29 @@ impl Recorder {
     }
 
     /// Whether a step has begun, and not ended.
+    #[inline]
     pub(crate) fn is_in_step(&self) -> bool {
         !matches!(self.step, Step::Other)
     }
 
     /// Ends the current step, if there is one.
+    #[inline(always)]
     pub(crate) fn end_step(&mut self, end: Mono) {
-        match std::mem::take(&mut self.step) {
-            Step::Other => {}
+        match self.step {
+            Step::Other => return,
             Step::Evaluating(start) => self.evaluations.push(Evaluation { start, end }),
             Step::Applying(range, start) => {
                 self.entries.push(EntryRecord { step: EntryStep::Applied, range, start, end })
             }
-            Step::Reading(run) => {
-                self.answers.push(AnswerRun { milestones: Milestones { answered: end, ..run.milestones }, ..run })
+            Step::Reading(ref run) => {
+                self.answers.push(AnswerRun { milestones: Milestones { answered: end, ..run.milestones }, ..*run })
             }
         }
+        self.step = Step::Other;
     }
 
     /// The consensus side has emitted an event.
+    #[inline]
     pub(crate) fn consensus_event(&mut self, event: &StateEvent, now: Mono) {
         let (step, range) = match *event {
             StateEvent::Proposed { shard, index, count: count @ 1.., .. } => {
@@ -88,6 +96,7 @@ impl Recorder {
     }
 
     /// The log has written and synced a set.
+    #[inline]
     pub fn synced(&mut self, set: &WriteSet, start: Mono, end: Mono) {
         for record in &set.records {
             if let Record::Entries { shard, entries } = record
@@ -108,16 +117,21 @@ impl Recorder {
     }
 
     /// Whether there is nothing to flush.
+    #[inline]
     pub fn is_empty(&self) -> bool {
         !self.is_in_step() && self.entries.is_empty() && self.evaluations.is_empty() && self.answers.is_empty()
     }
 
     /// Ends the current step, and moves all records into a worker's rings. Call it before the round's replies are sent.
+    #[inline(always)]
     pub fn flush(&mut self, journal: &Journal, worker: usize, now: Mono) {
-        self.end_step(now);
-        if self.is_empty() {
-            return;
+        if !self.is_empty() {
+            self.flush_records(journal, worker, now);
         }
+    }
+
+    fn flush_records(&mut self, journal: &Journal, worker: usize, now: Mono) {
+        self.end_step(now);
         let rings = journal.rings(worker);
         rings.entries.take(&mut self.entries, now);
         rings.evaluations.take(&mut self.evaluations, now);

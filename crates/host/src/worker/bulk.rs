@@ -6,7 +6,6 @@
 
 use consensus::Entry;
 use node::{StateEvent, StateInput};
-use std::iter::Peekable;
 use std::time::Duration;
 use stdx::Mono;
 
@@ -35,21 +34,24 @@ impl Deferral {
     }
 }
 
-/// Takes the next input. Committed entries of one shard that follow each other become one input, of about `BYTES_MAX` at most.
-pub(super) fn next_input<R>(inputs: &mut Peekable<impl Iterator<Item = StateInput<R>>>) -> Option<StateInput<R>> {
-    let mut input = inputs.next()?;
-    if let StateInput::Event(StateEvent::Committed(shard, entries)) = &mut input {
-        let mut bytes = payload(entries);
-        while let Some(StateInput::Event(StateEvent::Committed(next, more))) = inputs.peek_mut() {
-            bytes += payload(more);
-            if next != shard || bytes > BYTES_MAX {
-                break;
+/// Joins committed entries of one shard that follow each other into one input, of about `BYTES_MAX` at most.
+#[inline]
+pub(super) fn join_commits<R>(inputs: &mut Vec<StateInput<R>>) {
+    let mut joined_bytes = None;
+    inputs.dedup_by(|next, kept| {
+        let bytes = joined_bytes.take();
+        if let StateInput::Event(StateEvent::Committed(shard, entries)) = kept
+            && let StateInput::Event(StateEvent::Committed(next, more)) = next
+            && next == shard
+        {
+            let bytes = bytes.unwrap_or_else(|| payload(entries)) + payload(more);
+            if bytes <= BYTES_MAX {
+                entries.append(more);
+                joined_bytes = Some(bytes);
             }
-            entries.append(more);
-            inputs.next();
         }
-    }
-    Some(input)
+        joined_bytes.is_some()
+    });
 }
 
 fn payload(entries: &[Entry]) -> usize {
@@ -83,7 +85,7 @@ mod tests {
         let committed = |shard, index, bytes| {
             StateInput::<()>::Event(StateEvent::Committed(ShardId(shard), vec![entry(index, bytes)]))
         };
-        let inputs = [
+        let mut inputs = vec![
             committed(1, 1, 9),
             committed(1, 2, 9),
             committed(2, 7, 9),
@@ -91,12 +93,12 @@ mod tests {
             committed(2, 8, 9),
             committed(2, 9, BYTES_MAX),
         ];
-        let mut inputs = inputs.into_iter().peekable();
+        join_commits(&mut inputs);
         let indexes = |input| match input {
             StateInput::Event(StateEvent::Committed(_, entries)) => entries.iter().map(|entry| entry.index).collect(),
             _ => Vec::new(),
         };
-        let joined: Vec<_> = std::iter::from_fn(|| next_input(&mut inputs)).map(indexes).collect();
+        let joined: Vec<_> = inputs.into_iter().map(indexes).collect();
         assert_eq!(joined, [vec![1, 2], vec![7], vec![], vec![8], vec![9]]);
     }
 }

@@ -1,7 +1,7 @@
 //! A worker's consensus side.
 
 use crate::inbox::{Hurry, Inbox};
-use crate::mailbox::Wakes;
+use crate::mailbox::{Waiter, Wakes};
 use crate::trace::Recorder;
 use crate::worker::bulk::Deferral;
 use crate::worker::observer::RaftObserver;
@@ -9,7 +9,7 @@ use crate::worker::raft_meter::RaftMeter;
 use crate::worker::stage::{Machine, Stage};
 use crate::{Node, STALL_LIMIT, clock};
 use cluster::Layout;
-use node::{ConsensusInput, ConsensusOutput, ConsensusSide, StateEvent, StateInput};
+use node::{CachedTable, ConsensusInput, ConsensusOutput, ConsensusSide, StateEvent, StateInput};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -44,7 +44,6 @@ pub struct ConsensusMachine<D: Disk + Clone> {
     stall: Option<Mono>,
     out: Vec<ConsensusOutput>,
     effects: Effects,
-    meter: RaftMeter,
 }
 
 impl<D: Disk + Clone> ConsensusMachine<D> {
@@ -56,9 +55,19 @@ impl<D: Disk + Clone> ConsensusMachine<D> {
         log: Inbox<(u64, WriteSet)>,
         tick: Duration,
     ) -> ConsensusMachine<D> {
-        let (out, effects) = (Vec::new(), Effects::default());
-        let meter = RaftMeter::new(worker);
-        ConsensusMachine { node, worker, side, log, tick, tick_at: clock::now(), stall: None, out, effects, meter }
+        let (out, effects) = (Vec::new(), Effects::new(&node, worker));
+        ConsensusMachine { node, worker, side, log, tick, tick_at: clock::now(), stall: None, out, effects }
+    }
+
+    #[inline(never)]
+    fn tick(&mut self, now: Mono) {
+        let (node, side, out) = (&self.node, &mut self.side, &mut self.out);
+        self.tick_at = now + self.tick;
+        watch_disk(node, self.worker, side, &mut self.stall, now, out);
+        side.handle(ConsensusInput::Tick, now, out);
+        self.effects.meter.tick(node, side, now);
+        self.effects.table.refresh(&node.shared);
+        node.workers[self.worker].state.send_all(&mut self.effects.state, Hurry::Later);
     }
 }
 
@@ -71,8 +80,9 @@ impl<D: Disk + Clone> Machine<ConsensusInput> for ConsensusMachine<D> {
         self.log.stop();
     }
 
+    #[inline]
     fn step(&mut self, inputs: &mut Vec<ConsensusInput>, now: Mono) -> Duration {
-        let (node, side, out) = (&self.node, &mut self.side, &mut self.out);
+        let (node, side, out) = (&*self.node, &mut self.side, &mut self.out);
         let (mut raft, is_long) = (0, inputs.len() >= LONG_STEP_INPUTS);
         for input in inputs.drain(..) {
             raft += usize::from(matches!(input, ConsensusInput::Raft(..)));
@@ -84,17 +94,13 @@ impl<D: Disk + Clone> Machine<ConsensusInput> for ConsensusMachine<D> {
         }
         let now = if is_long { clock::now() } else { now };
         if now >= self.tick_at {
-            self.tick_at = now + self.tick;
-            watch_disk(node, self.worker, side, &mut self.stall, now, out);
-            side.handle(ConsensusInput::Tick, now, out);
-            self.meter.tick(node, side, now);
+            self.tick(now);
         }
-        side.advance(now, out);
-        if out.is_empty() {
+        self.side.advance(now, &mut self.out);
+        if self.out.is_empty() {
             return Duration::ZERO;
         }
-        self.meter.observe(node, out, now);
-        let wrote = self.effects.carry_out(out, node, self.worker, &self.log, now);
+        let wrote = self.effects.carry_out(&mut self.out, &self.node, self.worker, &self.log, now);
         if wrote { SYNC_WAIT } else { Duration::ZERO }
     }
 }
@@ -126,34 +132,25 @@ fn watch_disk<D: Disk + Clone>(
     }
 }
 
-/// Commits of shards that other nodes lead do not end the state thread's [pause](super::pace), because no write waits for them here.
-/// They are [deferred](super::bulk) only while the log holds further entries, whose commit will follow.
-fn urgency(event: &StateEvent, node: &Node, deferral: &mut Deferral, now: Mono) -> Hurry {
-    let StateEvent::Committed(shard, entries) = event else {
-        return if event.can_wait() { Hurry::Later } else { Hurry::Now };
-    };
-    let table = node.shared.table();
-    let Some(handle) = table.shards.get(shard) else { return Hurry::Soon };
-    if handle.leader() == Some(node.id) {
-        return Hurry::Now;
-    }
-    let is_awaited = handle.layout == Layout::System || handle.is_eager(now);
-    let has_more = || entries.last().is_some_and(|last| last.index < handle.log_end().index);
-    if !is_awaited && deferral.admits(entries, now) && has_more() { Hurry::Later } else { Hurry::Soon }
-}
-
-/// Buffers of one round.
-#[derive(Default)]
+/// Carries out the effects of the rounds.
 struct Effects {
     observer: RaftObserver,
-    state: Vec<StateInput<crate::mailbox::Waiter>>,
-    persist: Vec<(u64, WriteSet)>,
+    meter: RaftMeter,
+    table: CachedTable,
+    /// Events for the state thread. Between rounds it has only those that can wait, which leave with the next other one or tick.
+    state: Vec<StateInput<Waiter>>,
     deferral: Deferral,
     wakes: Wakes,
     recorder: Recorder,
 }
 
 impl Effects {
+    fn new(node: &Node, worker: usize) -> Effects {
+        let (observer, state, deferral, wakes, recorder) = Default::default();
+        let (meter, table) = (RaftMeter::new(worker), CachedTable::new(&node.shared));
+        Effects { observer, meter, table, state, deferral, wakes, recorder }
+    }
+
     /// Returns whether something is on its way to the disk.
     fn carry_out(
         &mut self,
@@ -163,34 +160,54 @@ impl Effects {
         log: &Inbox<(u64, WriteSet)>,
         now: Mono,
     ) -> bool {
-        let (mut leaders, mut hurry) = (false, Hurry::Later);
+        let (mut wrote, mut leaders, mut hurry) = (false, false, None);
         for output in out.drain(..) {
             match output {
                 ConsensusOutput::Send(to, message) => self.wakes.send(to, message),
-                ConsensusOutput::Persist(ticket, set) => self.persist.push((ticket, set)),
+                ConsensusOutput::Persist(ticket, set) => {
+                    log.send_with((ticket, set), Hurry::Now);
+                    wrote = true;
+                }
                 ConsensusOutput::AdminCommand(command) => node.send_admin_command(&command, &mut self.wakes),
                 ConsensusOutput::Failed(why) => node.lifecycle.fail(why),
                 ConsensusOutput::State(event) => {
                     self.observer.output(&event, clock::now);
-                    leaders |= matches!(event, StateEvent::Role { .. });
-                    hurry = hurry.max(urgency(&event, node, &mut self.deferral, now));
+                    self.meter.observe(node, &event, now);
                     self.recorder.consensus_event(&event, now);
+                    leaders |= matches!(event, StateEvent::Role { .. });
+                    if !event.can_wait() {
+                        hurry = hurry.max(Some(self.urgency(&event, node, now)));
+                    }
                     self.state.push(StateInput::Event(event));
                 }
             }
         }
         self.recorder.flush(&node.tracer.journal, worker, now);
-        let wrote = !self.persist.is_empty();
-        log.send_all(&mut self.persist, Hurry::Now);
         self.wakes.finish_round(&node.peers);
-        if hurry > Hurry::Later {
-            self.deferral.woken(now);
+        if let Some(hurry) = hurry {
+            if hurry > Hurry::Later {
+                self.deferral.woken(now);
+            }
+            node.workers[worker].state.send_all(&mut self.state, hurry);
         }
-        node.workers[worker].state.send_all(&mut self.state, hurry);
         if leaders {
             node.leaders_changed(&mut self.wakes);
             self.wakes.finish(&node.peers);
         }
         wrote
+    }
+
+    /// Commits of shards that other nodes lead do not end the state thread's [pause](super::pace), because no write waits for them
+    /// here. They are [deferred](super::bulk) only while the log holds further entries, whose commit will follow.
+    #[inline]
+    fn urgency(&mut self, event: &StateEvent, node: &Node, now: Mono) -> Hurry {
+        let StateEvent::Committed(shard, entries) = event else { return Hurry::Now };
+        let Some(handle) = self.table.refresh(&node.shared).shards.get(shard) else { return Hurry::Soon };
+        if handle.leader() == Some(node.id) {
+            return Hurry::Now;
+        }
+        let is_awaited = handle.layout == Layout::System || handle.is_eager(now);
+        let has_more = || entries.last().is_some_and(|last| last.index < handle.log_end().index);
+        if !is_awaited && self.deferral.admits(entries, now) && has_more() { Hurry::Later } else { Hurry::Soon }
     }
 }

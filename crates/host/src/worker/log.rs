@@ -5,7 +5,6 @@ use crate::trace::Recorder;
 use crate::{HEADROOM_MIN_BYTES, Node, clock};
 use node::{ConsensusInput, Space};
 use std::collections::VecDeque;
-use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -73,12 +72,12 @@ impl<D: Disk> LogThread<D> {
             add_batches(&mut queued, &mut waiting);
             let idle = waiting.is_empty();
             let mut now = clock::now();
-            while let Some(Batch { mut set, tickets, bytes }) = waiting.pop_front() {
+            while let Some(Batch { mut set, ticket, bytes }) = waiting.pop_front() {
                 let start = now;
-                now = self.persist(&mut set, start, &mut waiting, &mut full)?;
+                now = self.persist(&mut set, bytes, start, &mut waiting, &mut full)?;
                 recorder.synced(&set, start, now);
                 recorder.flush(&self.node.tracer.journal, self.worker, now);
-                done.extend(tickets.map(ConsensusInput::Persisted));
+                done.push(ConsensusInput::Persisted(ticket));
                 self.inbox().send_and_step(&mut done, Hurry::Now);
                 (rounds, written, unmeasured_bytes) = (rounds + 1, written + bytes, unmeasured_bytes + bytes as u64);
                 marked = false;
@@ -90,7 +89,7 @@ impl<D: Disk> LogThread<D> {
             if idle && (!marked || probes) {
                 // Proves to the next start that everything before was synced, and shows how long that takes.
                 marked = true;
-                now = self.persist(&mut WriteSet::default(), now, &mut waiting, &mut full)?;
+                now = self.persist(&mut WriteSet::default(), 0, now, &mut waiting, &mut full)?;
             }
             let bytes_max = if full { RECLAIM_BYTES_FULL } else { RECLAIM_BYTES };
             if idle || rounds >= RECLAIM_ROUNDS || written >= bytes_max || now > reclaim_at {
@@ -105,7 +104,7 @@ impl<D: Disk> LogThread<D> {
                 self.watch_space(&mut full);
             }
             if stop {
-                return self.persist(&mut WriteSet::default(), clock::now(), &mut waiting, &mut full).map(drop);
+                return self.persist(&mut WriteSet::default(), 0, clock::now(), &mut waiting, &mut full).map(drop);
             }
         }
     }
@@ -114,17 +113,17 @@ impl<D: Disk> LogThread<D> {
         &self.node.workers[self.worker]
     }
 
-    /// Writes and syncs one round, before those in `waiting`. On a full disk it waits, because accepted write sets must
+    /// Writes and syncs one round with so many payload `bytes`, before those in `waiting`. On a full disk it waits, because accepted write sets must
     /// be persisted in order; new proposals are refused meanwhile. Only records that free space go ahead. Returns when the sync ended.
     fn persist(
         &mut self,
         set: &mut WriteSet,
+        bytes: usize,
         mut now: Mono,
         waiting: &mut VecDeque<Batch>,
         full: &mut bool,
     ) -> Result<Mono, LogError> {
         loop {
-            let bytes = set.records.iter().map(payload).sum();
             match self.timed_from(now, bytes, |writer| writer.append(set)) {
                 Ok(()) => return self.sync(bytes),
                 Err(LogError::Full) => {
@@ -280,8 +279,8 @@ impl<D: Disk> LogThread<D> {
 /// Write sets that one round makes durable.
 struct Batch {
     set: WriteSet,
-    /// They rise by one.
-    tickets: RangeInclusive<u64>,
+    /// The ticket of the last one.
+    ticket: u64,
     bytes: usize,
 }
 
@@ -298,12 +297,12 @@ fn add_batches(queued: &mut Vec<(u64, WriteSet)>, waiting: &mut VecDeque<Batch>)
         let is_open = waiting.len() > earlier;
         match waiting.back_mut() {
             Some(batch) if is_open && batch.bytes < ROUND_BYTES_TARGET => {
-                assert_eq!(ticket, batch.tickets.end() + 1, "tickets rise by one");
-                batch.tickets = *batch.tickets.start()..=ticket;
+                assert_eq!(ticket, batch.ticket + 1, "tickets rise by one");
+                batch.ticket = ticket;
                 batch.bytes += bytes;
                 batch.set.records.extend(set.records);
             }
-            _ => waiting.push_back(Batch { set, tickets: ticket..=ticket, bytes }),
+            _ => waiting.push_back(Batch { set, ticket, bytes }),
         }
     }
 }
@@ -342,8 +341,8 @@ mod tests {
         let mut waiting = VecDeque::new();
         add_batches(&mut vec![set(1), set(2)], &mut waiting);
         add_batches(&mut vec![set(3)], &mut waiting);
-        let rounds: Vec<_> = waiting.into_iter().map(|batch| (batch.tickets, batch.set.records.len())).collect();
-        assert_eq!(rounds, [(1..=2, 2), (3..=3, 1)]);
+        let rounds: Vec<_> = waiting.into_iter().map(|batch| (batch.ticket, batch.set.records.len())).collect();
+        assert_eq!(rounds, [(2, 2), (3, 1)]);
     }
 
     #[test]

@@ -34,7 +34,17 @@ pub struct RaftObserver {
 
 impl RaftObserver {
     /// Sees an input before the consensus side does.
+    #[inline]
     pub fn input(&mut self, input: &ConsensusInput) {
+        match input {
+            ConsensusInput::Raft(_, message) if message.kind != MessageKind::TimeoutNow => {}
+            ConsensusInput::Propose { .. } | ConsensusInput::Persisted(_) | ConsensusInput::Applied { .. } => {}
+            rare => self.rare_input(rare),
+        }
+    }
+
+    #[inline(never)]
+    fn rare_input(&mut self, input: &ConsensusInput) {
         match input {
             ConsensusInput::Raft(shard, message) if message.kind == MessageKind::TimeoutNow => {
                 self.shards.entry(*shard).or_default().cause = Some(Cause::Transfer { term: message.term });
@@ -59,7 +69,15 @@ impl RaftObserver {
     }
 
     /// Sees an event of the consensus side.
+    #[inline]
     pub fn output(&mut self, event: &StateEvent, now: impl FnOnce() -> Mono) {
+        if !matches!(event, StateEvent::Proposed { .. } | StateEvent::Committed(..)) {
+            self.rare_output(event, now);
+        }
+    }
+
+    #[inline(never)]
+    fn rare_output(&mut self, event: &StateEvent, now: impl FnOnce() -> Mono) {
         match event {
             StateEvent::Role { shard, role, term, leader } => self.role_changed(*shard, *role, *term, *leader, now()),
             StateEvent::SnapshotWanted(shard, to) => {

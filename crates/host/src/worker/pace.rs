@@ -32,11 +32,11 @@ impl Crowd {
     }
 
     /// Counts `count` arrivals.
+    #[inline]
     pub fn add(&mut self, count: usize, now: Mono) {
-        let elapsed = now.since(self.window_at);
-        if elapsed >= WINDOW {
+        if now >= self.window_at + WINDOW {
             // Older windows say nothing about the current load.
-            self.before = if elapsed < 2 * WINDOW { self.count } else { 0 };
+            self.before = if now < self.window_at + WINDOW + WINDOW { self.count } else { 0 };
             (self.window_at, self.count) = (now, 0);
         }
         self.count += count;

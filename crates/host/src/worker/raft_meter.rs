@@ -2,7 +2,7 @@
 
 use crate::{Node, ReplicationLag};
 use consensus::Role;
-use node::{ConsensusOutput, ConsensusSide, FollowerLag, StateEvent};
+use node::{ConsensusSide, FollowerLag, StateEvent};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -39,26 +39,24 @@ impl RaftMeter {
         RaftMeter { worker, ..RaftMeter::default() }
     }
 
-    /// Reads the outputs of one step.
-    pub fn observe(&mut self, node: &Node, outputs: &[ConsensusOutput], now: Mono) {
-        let times_commits = node.config.metrics.requests;
-        for output in outputs {
-            let ConsensusOutput::State(event) = output else { continue };
-            match event {
-                StateEvent::Proposed { shard, count, index, .. } if times_commits => {
-                    self.groups.get_or_default(*shard).proposed.push_back((index + count - 1, now));
-                }
-                StateEvent::Committed(shard, entries) if times_commits => {
-                    let Some((group, last)) = self.groups.get_mut(shard).zip(entries.last()) else { continue };
-                    let committed = group.proposed.partition_point(|(index, _)| *index <= last.index);
-                    group.proposed.drain(..committed).for_each(|(_, at)| node.meters.commits.add(now.since(at)));
-                }
-                StateEvent::Role { shard, role, term, leader, .. } => {
-                    self.groups.get_or_default(*shard).change_role(node, *role, *term, leader.is_some());
-                }
-                StateEvent::Released(shard) => drop(self.groups.remove(shard)),
-                _ => {}
+    /// Sees an event of the consensus side.
+    #[inline]
+    pub fn observe(&mut self, node: &Node, event: &StateEvent, now: Mono) {
+        match event {
+            StateEvent::Proposed { shard, count, index, .. } if node.config.metrics.requests => {
+                self.groups.get_or_default(*shard).proposed.push_back((index + count - 1, now));
             }
+            StateEvent::Committed(shard, entries) => {
+                let Some((group, last)) = self.groups.get_mut(shard).zip(entries.last()) else { return };
+                while let Some((_, at)) = group.proposed.pop_front_if(|(index, _)| *index <= last.index) {
+                    node.meters.commits.record(now.0.saturating_sub(at.0), 1);
+                }
+            }
+            StateEvent::Role { shard, role, term, leader, .. } => {
+                self.groups.get_or_default(*shard).change_role(node, *role, *term, leader.is_some());
+            }
+            StateEvent::Released(shard) => drop(self.groups.remove(shard)),
+            _ => {}
         }
     }
 

@@ -8,7 +8,7 @@
 //! A sender must hold no lock that a step may need. Only the holder of the machine takes from the queue, so inputs are
 //! handled in order.
 
-use crate::inbox::{Outlet, Round};
+use crate::inbox::{Hurry, Outlet, Round};
 use crate::worker::pace::Crowd;
 use crate::{Step, clock};
 use parking_lot::Mutex;
@@ -38,83 +38,79 @@ pub trait Machine<T> {
 /// See the module.
 pub struct Stage<T, M> {
     queue: Outlet<T>,
-    machine: Mutex<Held<T, M>>,
+    machine: Mutex<Held<M>>,
     crowded: AtomicBool,
 }
 
-struct Held<T, M> {
+struct Held<M> {
     machine: M,
-    inputs: Vec<T>,
     crowd: Crowd,
 }
 
 impl<T, M: Machine<T>> Stage<T, M> {
     /// A machine behind its queue.
     pub fn new(queue: Outlet<T>, machine: M) -> Stage<T, M> {
-        let held = Held { machine, inputs: Vec::new(), crowd: Crowd::new(clock::now()) };
+        let held = Held { machine, crowd: Crowd::new(clock::now()) };
         Stage { queue, machine: Mutex::new(held), crowded: AtomicBool::new(false) }
     }
 
     /// Runs as the stage's thread until it is stopped. The last inputs are handled here, never by a sender.
     pub fn run(&self) {
-        let mut quiet = Duration::ZERO;
+        let (mut inputs, mut quiet) = (Vec::new(), Duration::ZERO);
         loop {
             let timeout = self.machine.lock().machine.timeout();
             let round = self.queue.wait(timeout, quiet);
             let mut held = self.machine.lock();
-            self.queue.take(&mut held.inputs);
-            quiet = held.step(&self.crowded);
+            self.queue.take(&mut inputs);
+            quiet = self.step(&mut held, &mut inputs);
             if round == Round::Stop {
                 held.machine.end();
                 return;
             }
         }
     }
-}
 
-impl<T: Send, M: Machine<T> + Send> Step for Stage<T, M> {
-    fn step(&self) {
-        if self.crowded.load(Relaxed) {
-            self.queue.wake();
-            return;
-        }
-        for _ in 0..STEPS_MAX {
-            // A sender that finds the machine locked returns, so its holder checks the queue again after unlocking.
-            let Some(mut held) = self.machine.try_lock() else { return };
-            if self.queue.take_due(&mut held.inputs) {
-                // Under the lock: the step that ends the quiet must come later.
-                self.queue.quieten(held.step(&self.crowded));
-            }
-            drop(held);
-            if !self.queue.is_due() {
-                return;
-            }
-        }
-        self.queue.wake();
-    }
-}
-
-impl<T, M: Machine<T>> Held<T, M> {
-    fn step(&mut self, crowded: &AtomicBool) -> Duration {
+    /// Returns for how long the machine wants quiet.
+    #[inline]
+    fn step(&self, held: &mut Held<M>, inputs: &mut Vec<T>) -> Duration {
         // Read after the inputs were taken: an earlier reading, before a pause of the process, would shorten the time for
         // which a replica protects the sender's lease.
         let now = clock::now();
-        self.crowd.add(self.inputs.len(), now);
-        crowded.store(self.crowd.size() >= CROWD, Relaxed);
+        held.crowd.add(inputs.len(), now);
+        self.crowded.store(held.crowd.size() >= CROWD, Relaxed);
         // A task that panics is caught; the machine must not be stepped after that.
         let guard = AbortOnPanic;
-        let quiet = self.machine.step(&mut self.inputs, now);
+        let quiet = held.machine.step(inputs, now);
         drop(guard);
-        debug_assert!(self.inputs.is_empty(), "a step handles everything");
-        self.inputs.clear();
+        assert!(inputs.is_empty(), "a step handles everything");
         quiet
+    }
+}
+
+impl<T: Send, M: Machine<T> + Send> Step<T> for Stage<T, M> {
+    fn submit(&self, inputs: &mut Vec<T>, mut hurry: Hurry) {
+        if self.crowded.load(Relaxed) {
+            return self.queue.send_all(inputs, hurry);
+        }
+        for _ in 0..STEPS_MAX {
+            // The holder of the machine checks the queue as it lets go.
+            let turn = || self.machine.try_lock();
+            let Some(mut held) = turn().or_else(|| self.queue.hand_over(inputs, hurry).then(turn)?) else { return };
+            let stepped = self.queue.claim(inputs, hurry).then(|| self.step(&mut held, inputs));
+            let quiet_until = stepped.map(|quiet| (!quiet.is_zero()).then(|| clock::now() + quiet));
+            if !self.queue.release(held, quiet_until) {
+                return;
+            }
+            hurry = Hurry::Later;
+        }
+        self.queue.wake();
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::inbox::{Hurry, Inbox};
+    use crate::inbox::Inbox;
     use std::sync::Arc;
     use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
     use std::time::Instant;
@@ -176,8 +172,7 @@ mod tests {
                     for i in 0..EACH {
                         match i % 3 {
                             0 => inbox.send((sender, i)),
-                            _ if inbox.hand_over(&mut vec![(sender, i)], Hurry::Soon) => stage.step(),
-                            _ => {}
+                            _ => stage.submit(&mut vec![(sender, i)], Hurry::Soon),
                         }
                         if i % 100 == 0 {
                             // Lets the thread fall asleep, and finds what only the thread's timeout would bring to light.
@@ -199,16 +194,17 @@ mod tests {
     #[test]
     fn a_sender_steps_it_while_the_thread_sleeps() {
         let (inbox, stage, count) = stage(Duration::ZERO);
-        assert!(!inbox.hand_over(&mut vec![(0, 0)], Hurry::Soon), "the thread is about to look");
+        stage.submit(&mut vec![(0, 0)], Hurry::Soon);
+        assert_eq!(count.load(SeqCst), 0, "the thread is about to look");
         let thread = std::thread::spawn({
             let stage = stage.clone();
             move || stage.run()
         });
         until(|| count.load(SeqCst) == 1 && inbox.is_asleep());
-        assert!(inbox.hand_over(&mut vec![(0, 1)], Hurry::Soon));
-        assert_eq!(count.load(SeqCst), 1, "nobody was woken");
-        stage.step();
-        assert_eq!(stage.machine.lock().machine.seen, [(0, 0), (0, 1)]);
+        inbox.send_with((0, 1), Hurry::Later);
+        stage.submit(&mut vec![(0, 2)], Hurry::Soon);
+        assert_eq!(stage.machine.lock().machine.seen, [(0, 0), (0, 1), (0, 2)]);
+        assert!(inbox.is_asleep(), "nobody was woken");
         inbox.stop();
         thread.join().expect("the thread ends");
     }
@@ -221,14 +217,11 @@ mod tests {
             move || stage.run()
         });
         until(|| inbox.is_asleep());
-        assert!(inbox.hand_over(&mut vec![(0, 0)], Hurry::Soon));
-        stage.step();
+        stage.submit(&mut vec![(0, 0)], Hurry::Soon);
         assert_eq!(count.load(SeqCst), 1);
-        assert!(!inbox.hand_over(&mut vec![(0, 1)], Hurry::Soon));
-        stage.step();
+        stage.submit(&mut vec![(0, 1)], Hurry::Soon);
         assert_eq!(count.load(SeqCst), 1, "the machine wants quiet");
-        assert!(inbox.hand_over(&mut vec![(0, 2)], Hurry::Now));
-        stage.step();
+        stage.submit(&mut vec![(0, 2)], Hurry::Now);
         assert_eq!(count.load(SeqCst), 3);
         inbox.stop();
         thread.join().expect("the thread ends");

@@ -3,16 +3,16 @@
 use crate::inbox::{Hurry, Outlet, Round};
 use crate::mailbox::{Waiter, Wakes};
 use crate::trace::Recorder;
-use crate::worker::bulk::next_input;
+use crate::worker::bulk::join_commits;
 use crate::worker::pace::Pace;
 use crate::worker::tenant::BatchTimer;
 use crate::worker::{CopyQueue, DiskPool, OffloadQueue};
 use crate::{Node, clock};
-use node::{ConsensusInput, OffloadReason, StateEvent, StateInput, StateOutput, StateSide, Task};
+use node::{CachedTable, ConsensusInput, OffloadReason, StateEvent, StateInput, StateOutput, StateSide, Task};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
-use stdx::{NodeId, ShardId};
+use stdx::{Mono, NodeId, ShardId};
 use tokio::runtime::Handle;
 
 /// How often the state side looks at deadlines and expiry.
@@ -57,24 +57,27 @@ impl StateThread {
         let mut reported_waits = 0;
         let mut inputs = Vec::new();
         let mut out = Vec::new();
-        let mut effects = Effects::default();
-        let mut tick_at = clock::now() + TICK;
-        let mut pace = Pace::new(clock::now());
+        let mut effects = Effects::new(&self.node);
+        let mut now = clock::now();
+        let mut tick_at = now + TICK;
+        let mut pace = Pace::new(now);
         let mut timer = BatchTimer::default();
         loop {
             let (node, side) = (&self.node, &mut self.side);
             let inbox = &node.workers[self.worker];
-            let before = clock::now();
-            let timeout = tick_at.since(before);
-            let round = self.queue.receive_after(timeout, pace.pause(before).min(timeout), &mut inputs);
-            if inputs.iter().any(|input| matches!(input, StateInput::Tasks(_))) {
-                node::prefetch_tasks(&node.shared.table(), &inputs);
+            // A pause is so short that the time of the last round's effects counts.
+            if !pace.pause(now).is_zero() {
+                now = clock::now();
             }
+            let timeout = tick_at.since(now);
+            let round = self.queue.receive_after(timeout, pace.pause(now).min(timeout), &mut inputs);
+            node::prefetch_tasks(effects.table.refresh(&node.shared), &inputs);
             // Read after the inputs were taken: the process may have been paused during the wait, and a lease that held
             // before does not cover these requests.
-            let (mut now, mut tasks) = (clock::now(), 0);
-            let mut queued = inputs.drain(..).peekable();
-            while let Some(input) = next_input(&mut queued) {
+            now = clock::now();
+            let mut tasks = 0;
+            join_commits(&mut inputs);
+            for input in inputs.drain(..) {
                 effects.recorder.begin_input(&input, now);
                 let (mut evaluates, mut applies, mut is_brief) = (false, false, false);
                 match &input {
@@ -101,10 +104,9 @@ impl StateThread {
                     timer.end_batch(node, began, now);
                 }
                 if applies && node.config.metrics.requests {
-                    node.meters.applies.add(now.since(began));
+                    node.meters.applies.record(now.0.saturating_sub(began.0), 1);
                 }
             }
-            drop(queued);
             let wall = clock::wall_at(now);
             pace.begins(tasks, now);
             effects.recorder.begin_evaluation(now);
@@ -121,8 +123,9 @@ impl StateThread {
             if waits > reported_waits {
                 node.meters.worker_disk_waits.fetch_add(waits - std::mem::replace(&mut reported_waits, waits), Relaxed);
             }
-            if let Some(shard) = effects.carry_out(&mut out, node, self.worker, &self.helpers) {
-                pace.proposed(shard, now);
+            let began = std::mem::replace(&mut now, clock::now());
+            if let Some(shard) = effects.carry_out(&mut out, node, self.worker, &self.helpers, now) {
+                pace.proposed(shard, began);
             }
             if round == Round::Stop {
                 return;
@@ -132,8 +135,8 @@ impl StateThread {
 }
 
 /// Buffers of one round.
-#[derive(Default)]
 struct Effects {
+    table: CachedTable,
     consensus: Vec<ConsensusInput>,
     hurry: bool,
     bounced: Vec<(Task<Waiter>, Option<NodeId>)>,
@@ -142,6 +145,11 @@ struct Effects {
 }
 
 impl Effects {
+    fn new(node: &Node) -> Effects {
+        let (consensus, hurry, bounced, wakes, recorder) = Default::default();
+        Effects { table: CachedTable::new(&node.shared), consensus, hurry, bounced, wakes, recorder }
+    }
+
     /// Returns the shard of the last proposal, if there was one.
     fn carry_out(
         &mut self,
@@ -149,13 +157,14 @@ impl Effects {
         node: &Arc<Node>,
         worker: usize,
         helpers: &Helpers,
+        now: Mono,
     ) -> Option<ShardId> {
-        let (mut proposed, now) = (None, clock::now());
+        let mut proposed = None;
         self.recorder.flush(&node.tracer.journal, worker, now);
         if out.is_empty() {
             return proposed;
         }
-        let table = node.shared.table();
+        let table = self.table.refresh(&node.shared);
         // The shard of the last reply, and its index, which covers all replies of the round.
         let mut replied = None;
         for output in out.drain(..) {

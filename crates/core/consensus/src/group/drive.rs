@@ -7,6 +7,7 @@ use crate::convert::message_to_raft;
 use crate::error::StepError;
 use crate::log::{Log, OlderEntries};
 use crate::message::{Message, MessageKind};
+use crate::steady;
 use crate::writes::Extent;
 use raft::RaftLog;
 use raft::eraftpb::{self, MessageType};
@@ -102,11 +103,10 @@ impl<L: OlderEntries> Group<L> {
     ///
     /// # Errors
     /// When it was not processed. Apart from `LogLost` and `Fenced`, that is as if it had been lost.
-    pub fn step(&mut self, mut message: Message, now: Mono) -> Result<(), StepError> {
+    pub fn step(&mut self, message: impl Into<Box<Message>>, now: Mono) -> Result<(), StepError> {
+        let mut message = message.into();
         self.clock.observe(now);
-        if let Some(fault) = self.fault() {
-            return Err(StepError::LogFault(fault));
-        }
+        self.check_log()?;
         if self.is_joining() && message.kind == MessageKind::Heartbeat {
             // Until it gets `Joining`, the leader relies on the acknowledgements of an earlier incarnation.
             message.commit = message.commit.min(self.last_index());
@@ -121,7 +121,7 @@ impl<L: OlderEntries> Group<L> {
                 return Ok(());
             }
             MessageKind::Leaving => {
-                self.handle_leaving(message);
+                self.handle_leaving(*message);
                 return Ok(());
             }
             MessageKind::Repair => {
@@ -139,8 +139,8 @@ impl<L: OlderEntries> Group<L> {
     }
 
     /// Passes a checked message to raft-rs, and processes the fields that this crate adds to it.
-    fn step_raft(&mut self, mut message: Message) -> Result<(), StepError> {
-        let Message { kind, from, term, index, sent_at, pair, .. } = message;
+    fn step_raft(&mut self, mut message: Box<Message>) -> Result<(), StepError> {
+        let Message { kind, from, term, index, sent_at, pair, .. } = *message;
         let asked = guard_asked(&message);
         let awaits_commit =
             kind == MessageKind::AppendResponse && message.priority > 0 && message.commit < message.index;
@@ -150,12 +150,14 @@ impl<L: OlderEntries> Group<L> {
             message.term = self.term();
         }
         let mark = self.outbox.mark();
-        let Some(message) = message_to_raft(message) else { return Ok(()) };
-        let outcome = self.run(|raw| raw.step(message));
-        if let Some(fault) = self.fault() {
-            return Err(StepError::LogFault(fault));
+        match kind {
+            MessageKind::Append if steady::step_append(&mut self.raw.raft, &mut message) => {
+                self.clock.restart_wait();
+                self.outbox.push(message);
+            }
+            MessageKind::AppendResponse if steady::step_response(&mut self.raw.raft, &message) => {}
+            _ => self.step_any(*message)?,
         }
-        outcome.map_err(|_| StepError::UnknownPeer(from))?;
         let of_this_term = self.term() == term;
         match kind {
             MessageKind::Append | MessageKind::Heartbeat | MessageKind::Snapshot
@@ -181,6 +183,20 @@ impl<L: OlderEntries> Group<L> {
             self.refresh_membership();
         }
         Ok(())
+    }
+
+    #[inline(never)]
+    fn step_any(&mut self, message: Message) -> Result<(), StepError> {
+        let from = message.from;
+        let Some(message) = message_to_raft(message) else { return Ok(()) };
+        let outcome = self.run(|raw| raw.step(message));
+        self.check_log()?;
+        outcome.map_err(|_| StepError::UnknownPeer(from))
+    }
+
+    #[inline]
+    fn check_log(&self) -> Result<(), StepError> {
+        self.fault().map_or(Ok(()), |fault| Err(StepError::LogFault(fault)))
     }
 
     /// Whether raft-rs must not see a message.
@@ -241,14 +257,16 @@ impl<L: OlderEntries> Group<L> {
             return;
         }
         let Extent { snapshot, last } = self.writes.finish(number);
-        self.run(|raw| {
-            if let Some(index) = snapshot {
-                raw.raft.on_persist_snap(index);
-            }
-            if let Some(last) = last {
-                raw.raft.on_persist_entries(last.index, last.term);
-            }
-        });
+        if let Some(index) = snapshot {
+            self.run(|raw| raw.raft.on_persist_snap(index));
+        }
+        let is_sole_voter = self.membership.voters.len() == 1;
+        // An entry that was replaced and has returned is durable only once it has been written again.
+        if let Some(last) = last.filter(|last| self.raw.store().is_written(last.index))
+            && !steady::persist(&mut self.raw.raft, last, is_sole_voter)
+        {
+            self.run(|raw| raw.raft.on_persist_entries(last.index, last.term));
+        }
         while let Some((_, index)) = self.installs.front().copied().filter(|(n, _)| *n <= number) {
             self.installs.pop_front();
             if index > self.applied_index() {
@@ -292,6 +310,7 @@ impl<L: OlderEntries> Group<L> {
     }
 
     /// Restarts the timers from `now`. A leader sends a heartbeat at its next tick.
+    #[inline]
     pub fn wake(&mut self, now: Mono) {
         self.clock.observe(now);
         if !self.hibernating {

@@ -1,16 +1,15 @@
 //! The leader's operations: proposals, membership changes, read barriers, snapshots and leadership transfer.
 
 use super::Group;
-use crate::append::append_unstable;
 use crate::barrier::Barrier;
 use crate::error::{MembershipError, ProposeError};
 use crate::log::OlderEntries;
 use crate::membership::{ChangeKind, MembershipChange, majority};
-use crate::message::{Entry, Membership, SnapshotMeta};
+use crate::message::{Entry, EntryKind, Membership, SnapshotMeta};
 use crate::ready::Position;
+use crate::steady;
 use bytes::Bytes;
-use raft::eraftpb::Entry as RaftEntry;
-use raft::eraftpb::{self, ConfChangeV2, EntryType, MessageType};
+use raft::eraftpb::{self, ConfChangeV2, MessageType};
 use raft::{Changer, SnapshotStatus};
 use stdx::{Mono, NodeId};
 
@@ -30,23 +29,23 @@ impl<L: OlderEntries> Group<L> {
         if data.len() as u64 > self.config.max_uncommitted_bytes {
             return Err(ProposeError::TooLarge);
         }
-        self.append(RaftEntry { data, ..RaftEntry::default() })
+        self.append(EntryKind::Normal, data)
     }
 
-    pub(super) fn append(&mut self, entry: RaftEntry) -> Result<Position, ProposeError> {
+    #[inline]
+    pub(super) fn append(&mut self, kind: EntryKind, data: Bytes) -> Result<Position, ProposeError> {
         self.check_leading()?;
         if self.raw.raft.lead_transferee.is_some() || self.resign_at.is_some() {
             return Err(ProposeError::TransferInProgress);
         }
         self.wake(self.clock.now);
-        // The group's own entries and membership changes have no data, and always fit.
-        let bytes = entry.data.len() as u64;
-        let fits = bytes == 0 || self.uncommitted_bytes + bytes <= self.config.max_uncommitted_bytes;
-        if !fits || !self.run(|raw| raw.raft.append_entry(&mut [entry])) {
+        // The group's own entries and membership changes always fit.
+        let bytes = if kind == EntryKind::Normal { data.len() as u64 } else { 0 };
+        if bytes > 0 && self.uncommitted_bytes + bytes > self.config.max_uncommitted_bytes {
             return Err(ProposeError::Busy);
         }
         self.uncommitted_bytes += bytes;
-        Ok(Position { term: self.term(), index: self.last_index() })
+        Ok(steady::propose(&mut self.raw.raft, kind, data))
     }
 
     fn check_leading(&self) -> Result<(), ProposeError> {
@@ -73,10 +72,7 @@ impl<L: OlderEntries> Group<L> {
         if !self.has_live_quorums(&change) {
             return Err(MembershipError::NoMajority);
         }
-        let mut entry = RaftEntry::default();
-        entry.set_entry_type(EntryType::EntryConfChangeV2);
-        entry.context = change.encode();
-        let position = self.append(entry)?;
+        let position = self.append(EntryKind::Membership, change.encode())?;
         // raft-rs does this for proposals whose protobuf it parsed.
         self.raw.raft.pending_conf_index = position.index;
         Ok(position)
@@ -182,30 +178,30 @@ impl<L: OlderEntries> Group<L> {
 
     /// Sends new entries to every peer whose replication is not paused.
     pub(super) fn send_appends(&mut self) {
-        let last = self.last_index();
-        if !self.is_leader() || last == self.broadcast {
-            return;
-        }
-        self.broadcast = last;
-        self.commit_sent = self.commit_index();
+        (self.broadcast, self.commit_sent) = (self.last_index(), self.commit_index());
         for at in 0..self.peers.len() {
-            let peer = self.peers[at];
-            if let Some(message) = append_unstable(&mut self.raw.raft, peer) {
-                self.outbox.push(message);
-                continue;
+            match steady::send_append(&mut self.raw.raft, self.peers[at]) {
+                Some(message) => self.outbox.push(message),
+                None => self.catch_up(self.peers[at]),
             }
-            self.run(|raw| {
-                let next = |raw: &raft::RawNode<_>| {
-                    raw.raft.prs().get(peer.0).filter(|p| !p.is_paused() && p.next_idx <= last).map(|p| p.next_idx)
-                };
-                let mut from = next(raw);
-                while from.is_some() {
-                    raw.raft.send_append(peer.0);
-                    let then = next(raw);
-                    from = if then > from { then } else { None };
-                }
-            });
         }
+    }
+
+    /// Sends a peer as much of what it lacks as its replication allows.
+    #[inline(never)]
+    fn catch_up(&mut self, peer: NodeId) {
+        let last = self.last_index();
+        self.run(|raw| {
+            let next = |raw: &raft::RawNode<_>| {
+                raw.raft.prs().get(peer.0).filter(|p| !p.is_paused() && p.next_idx <= last).map(|p| p.next_idx)
+            };
+            let mut from = next(raw);
+            while from.is_some() {
+                raw.raft.send_append(peer.0);
+                let then = next(raw);
+                from = if then > from { then } else { None };
+            }
+        });
     }
 
     /// Sends eager followers the commit index once the whole log is committed. Until then, later appends carry it.

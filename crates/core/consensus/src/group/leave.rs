@@ -15,9 +15,8 @@
 use super::Group;
 use crate::barrier::Barrier;
 use crate::log::OlderEntries;
-use crate::message::{Message, MessageKind};
+use crate::message::{EntryKind, Message, MessageKind};
 use bytes::Bytes;
-use raft::eraftpb::Entry;
 use stdx::{Mono, NodeId};
 
 /// Whether this replica may be deleted.
@@ -72,7 +71,7 @@ impl<L: OlderEntries> Group<L> {
     /// further entry.
     pub fn secure_membership(&mut self) -> bool {
         if self.membership_witness.is_none() {
-            self.membership_witness = self.append(Entry::default()).ok().map(|position| position.index);
+            self.membership_witness = self.append(EntryKind::Normal, Bytes::new()).ok().map(|position| position.index);
         }
         self.is_membership_secure()
     }

@@ -1,6 +1,7 @@
 //! The state of a Raft group, its construction and its queries.
 //!
-//! Every call into raft-rs goes through `run`, which then updates timers, lease and barriers, and collects the messages.
+//! Every call into raft-rs goes through `run`, which then updates timers, lease and barriers, and collects the messages. The steps of
+//! `steady` change no role, so their callers only restart the election timer.
 //!
 //! Invariants, unless the log has a fault:
 //! - `start <= applied <= emitted <= committed <= last`, except that `start` may pass `applied` while a snapshot is installed;
@@ -28,6 +29,7 @@ use crate::log::{Log, LogUnavailable, OlderEntries};
 use crate::message::{EntryKind, HardState, Membership, Message};
 use crate::outbox::Outbox;
 use crate::ready::Restored;
+use crate::steady;
 use crate::writes::Writes;
 use leave::Leave;
 use quarantine::Quarantine;
@@ -257,7 +259,8 @@ impl<L: OlderEntries> Group<L> {
     /// The last entry, durable or not.
     #[must_use]
     pub fn last_index(&self) -> u64 {
-        self.raw.raft.raft_log.last_index()
+        let log = &self.raw.raft.raft_log;
+        if steady::is_stored(log) { log.store.last().index } else { log.last_index() }
     }
 
     /// Index and term after which the log begins.
@@ -269,7 +272,10 @@ impl<L: OlderEntries> Group<L> {
     /// The term of the entry at `index`, where the log still knows it.
     #[must_use]
     pub fn term_of(&self, index: u64) -> Option<u64> {
-        self.raw.raft.raft_log.term(index).ok().filter(|term| *term > 0)
+        let log = &self.raw.raft.raft_log;
+        let (last, is_stored) = (log.store.last(), steady::is_stored(log));
+        let term = if is_stored && index == last.index { last.term } else { log.term(index).ok()? };
+        (term > 0).then_some(term)
     }
 
     /// The membership in force here.

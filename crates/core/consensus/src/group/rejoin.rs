@@ -21,10 +21,10 @@ use super::{Group, SCAN_BYTES};
 use crate::config::Config;
 use crate::log::OlderEntries;
 use crate::membership::majority;
-use crate::message::{Message, MessageKind};
+use crate::message::{EntryKind, Message, MessageKind};
 use crate::ready::Position;
 use bytes::Bytes;
-use raft::eraftpb::{Entry, EntryType};
+use raft::eraftpb::EntryType;
 use raft::{GetEntriesContext, ProgressState};
 use stdx::{Mono, NodeId, Rng};
 
@@ -101,9 +101,8 @@ impl<L: OlderEntries> Group<L> {
     /// Ends joining if the leader's message brought a snapshot. Otherwise drops the joiner's responses, unless the two are a
     /// pair.
     pub(super) fn after_leader_message(&mut self, from: NodeId, pair: bool, mark: usize) {
-        let installs = self.raw.raft.raft_log.unstable_snapshot().is_some();
         let Some(joiner) = &mut self.joiner else { return };
-        if installs {
+        if self.raw.raft.raft_log.unstable_snapshot().is_some() {
             self.joiner = None;
             // An earlier incarnation may have voted in this term, so no other candidate may get its vote.
             if self.raw.raft.vote == raft::INVALID_ID {
@@ -130,7 +129,7 @@ impl<L: OlderEntries> Group<L> {
             return;
         }
         // Appending fails during a leadership transfer. The joiner will retry.
-        let Ok(Position { index: mark, .. }) = self.append(Entry::default()) else { return };
+        let Ok(Position { index: mark, .. }) = self.append(EntryKind::Normal, Bytes::new()) else { return };
         // Without the joiner, an entry of this term might never commit.
         let committed = self.commit_index().max(if self.has_quorum_without(from) { self.own_first } else { 0 });
         self.rejoined

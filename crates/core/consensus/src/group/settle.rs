@@ -142,7 +142,7 @@ impl<L: OlderEntries> Group<L> {
             return;
         }
         let log = &self.raw.raft.raft_log;
-        let (start, applied, committed, last) = (self.start().0, log.applied, log.committed, log.last_index());
+        let (start, applied, committed, last) = (self.start().0, log.applied, log.committed, self.last_index());
         let installing = log.unstable_snapshot().is_some() || !self.installs.is_empty();
         assert!(installing || start <= applied, "the log begins after {start}, but only {applied} is applied");
         assert!(applied <= committed, "{applied} is applied, but only {committed} is committed");

@@ -247,7 +247,7 @@ impl Replica {
             for message in ready.messages {
                 self.check_claims(&message);
                 let data = (message.kind == MessageKind::Snapshot).then(|| self.outgoing[&message.to.0].clone());
-                out.push((message, data));
+                out.push((*message, data));
             }
             for (barrier, index) in ready.barriers {
                 let decided = self.barriers.remove(&barrier).expect("a barrier completes once");

@@ -37,14 +37,6 @@ pub struct AppliedState {
     databases: u16,
 }
 
-/// Entries that were just applied.
-#[derive(Default)]
-pub(super) struct AppliedEntries<'e> {
-    pub changes: Vec<OpRef<'e>>,
-    /// The index, term and header of each entry.
-    pub entries: Vec<(u64, u64, Option<Header>)>,
-}
-
 impl AppliedState {
     pub fn new(node: NodeId, handle: Arc<ShardHandle>, store: Arc<Replica>, databases: u16) -> AppliedState {
         let (applied, is_quarantined) = (store.applied(), handle.is_quarantined());
@@ -90,35 +82,32 @@ impl AppliedState {
         self.memberships.push_back((index, encoded));
     }
 
-    /// Applies the entries that are not applied yet. After a miss nothing has changed.
-    pub(super) fn apply<'e>(
-        &mut self,
-        entries: &'e [Entry],
-        may_wait: bool,
-    ) -> Result<AppliedEntries<'e>, EngineError> {
+    /// The entries that are not applied yet. A snapshot may have brought the replica past entries that the log delivers later.
+    #[inline]
+    pub(super) fn unapplied<'e>(&self, entries: &'e [Entry]) -> &'e [Entry] {
+        &entries[entries.iter().take_while(|entry| entry.index <= self.applied.index).count()..]
+    }
+
+    /// Applies the next entries, and returns their changes. After a miss nothing has changed.
+    #[inline]
+    pub(super) fn apply<'e>(&mut self, entries: &'e [Entry], may_wait: bool) -> Result<Vec<OpRef<'e>>, EngineError> {
         let (mut changes, mut is_own) = (Vec::new(), true);
-        let mut done = Vec::with_capacity(entries.len());
         let (mut applied, mut is_rewound) = (self.applied.clone(), false);
         // Drop the memberships that a snapshot has superseded with its own.
         while self.memberships.front().is_some_and(|(at, _)| *at <= applied.index) {
             self.memberships.pop_front();
         }
         for entry in entries {
-            // A snapshot may have brought the replica past entries that the log delivers later.
-            if entry.index <= applied.index {
-                continue;
-            }
             assert_eq!(
                 entry.index,
                 applied.index + 1,
                 "entries are applied one after another, none twice and none left out"
             );
             (applied.index, applied.term) = (entry.index, entry.term);
-            let mut header = None;
             if entry.kind == EntryKind::Normal && !entry.data.is_empty() {
                 let decoded = Header::decode_with(&entry.data, &mut changes);
                 let Header { proposer, stamp, .. } =
-                    *header.insert(decoded.map_err(|e| self.diverged(format!("entry {}: {e}", entry.index)))?);
+                    decoded.map_err(|e| self.diverged(format!("entry {}: {e}", entry.index)))?;
                 is_own &= proposer == self.node;
                 applied.stamp_ms = applied.stamp_ms.max(stamp.ms());
                 if let Stamp::Rewind(time) = stamp {
@@ -127,13 +116,9 @@ impl AppliedState {
                     (applied.stamp_ms, is_rewound) = (time.0, true);
                 }
             }
-            done.push((entry.index, entry.term, header));
-        }
-        if done.is_empty() {
-            return Ok(AppliedEntries::default());
         }
         let memberships = self.memberships.iter().take_while(|(at, _)| *at <= applied.index).count();
-        if let Some((_, encoded)) = self.memberships.range(..memberships).next_back() {
+        if let Some((_, encoded)) = memberships.checked_sub(1).and_then(|last| self.memberships.get(last)) {
             applied.membership = encoded.clone();
         }
         if may_wait {
@@ -148,14 +133,16 @@ impl AppliedState {
                         local.writes.note(&changes, self.applied.index, applied.index);
                     }
                 };
-                self.store.apply_with(&changes, applied.clone(), is_own, observe)?;
+                self.store.apply_with(&changes, &applied, is_own, observe)?;
                 local.streams.note(changes.iter().copied());
             }
-            None => self.store.apply_with(&changes, applied.clone(), is_own, || {})?,
+            None => self.store.apply_with(&changes, &applied, is_own, || {})?,
         }
-        self.memberships.drain(..memberships);
+        if memberships > 0 {
+            self.memberships.drain(..memberships);
+        }
         self.advance_to(applied);
-        Ok(AppliedEntries { changes, entries: done })
+        Ok(changes)
     }
 
     /// Brings the keys of range deletions into memory, because applying reads them under the store's lock.

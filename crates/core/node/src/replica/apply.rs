@@ -1,10 +1,10 @@
 //! Applies committed entries and snapshots, and answers the tasks that waited for them.
 
-use super::applied::AppliedEntries;
 use super::check::step_of;
 use super::notifications::announce;
 use super::{ReplicaMachine, Round, Step};
 use crate::io::StateOutput;
+use crate::worker::entry::Header;
 use bytes::Bytes;
 use consensus::Entry;
 use storage::{counting_waits, without_waiting};
@@ -50,25 +50,37 @@ impl<R: Clone> ReplicaMachine<R> {
     }
 
     fn apply(&mut self, entries: &[Entry], round: &mut Round<'_, R>) -> Step {
-        let AppliedEntries { changes, entries } = self.state.apply(entries, self.conditions.is_offloaded)?;
+        let entries = self.state.unapplied(entries);
         if entries.is_empty() {
             return Ok(());
         }
-        let cx = &mut round.on(&self.state, &self.conditions);
+        let changes = self.state.apply(entries, self.conditions.is_offloaded)?;
         if let Some(leader) = self.role.leader_mut() {
             leader.resharding.note(&changes);
         }
-        for (index, term, header) in entries {
-            let header = header.as_ref();
-            let begins_term = self.role.leader_mut().is_some_and(|leader| leader.applied(term, header, cx));
-            let pending = self.role.pending_mut();
-            let notifications = pending.take_notifications(cx.state.node, index, term, header);
-            let changes = announce(notifications, begins_term, cx);
-            pending.applied(cx.state.node, index, term, header, |task, outcome| cx.reply(task, outcome));
-            // After the replies: a client that writes a key that it caches gets the invalidation after its reply.
-            cx.out.extend(changes.map(StateOutput::Changed));
+        if self.role.leader().is_some() || !self.role.pending().is_empty() {
+            entries.iter().for_each(|entry| self.resolve_proposals(entry, round));
         }
-        counting_waits(|| self.tails.serve(cx)).0
+        if self.tails.is_empty() {
+            return Ok(());
+        }
+        counting_waits(|| self.tails.serve(&mut round.on(&self.state, &self.conditions))).0
+    }
+
+    /// Answers the tasks whose outcome an applied entry decides, and sends its notifications.
+    #[inline(never)]
+    fn resolve_proposals(&mut self, entry: &Entry, round: &mut Round<'_, R>) {
+        let (index, term, header) = (entry.index, entry.term, Header::of(entry));
+        let (header, cx) = (header.as_ref(), &mut round.on(&self.state, &self.conditions));
+        let begins_term = self.role.leader_mut().is_some_and(|leader| leader.applied(term, header, cx));
+        let pending = self.role.pending_mut();
+        let notifications = pending.take_notifications(cx.state.node, index, term, header);
+        let changes = announce(notifications, begins_term, cx);
+        pending.applied(cx.state.node, index, term, header, |task, outcome| cx.reply(task, outcome));
+        // After the replies: a client that writes a key that it caches gets the invalidation after its reply.
+        if let Some(changes) = changes {
+            cx.out.push(StateOutput::Changed(changes));
+        }
     }
 
     /// A snapshot has replaced the replica's state and directory. A quarantine lasts until Raft has accepted the

@@ -60,10 +60,13 @@ fn batch_of(step: &CheckStep) -> Batch {
 }
 
 /// The step that a log entry carries. Other entries are told apart by their last bytes, without being decoded.
+#[inline]
 pub(super) fn step_of(entry: &Entry) -> Option<CheckStep> {
-    if entry.kind != EntryKind::Normal || !entry.data.ends_with(KEY) {
-        return None;
-    }
+    if entry.kind == EntryKind::Normal && entry.data.ends_with(KEY) { decode_step(entry) } else { None }
+}
+
+#[cold]
+fn decode_step(entry: &Entry) -> Option<CheckStep> {
     let payload = Payload::decode(entry.data.clone()).ok()?;
     let [Op::Put(key, step), Op::Delete(_)] = payload.batch.ops.as_slice() else { return None };
     match Control::decode(step) {

@@ -104,7 +104,7 @@ pub struct ReplicaMachine<R> {
     /// Committed entries that delete ranges, and would wait for the disk.
     deferred_entries: Vec<Entry>,
     /// The applied and flushed positions last reported to the consensus side; `None` forces a report.
-    reported: Option<(u64, u64, u64)>,
+    reported: Option<(u64, (u64, u64))>,
     config: LeaderConfig,
 }
 
@@ -145,13 +145,11 @@ impl<R: Clone> ReplicaMachine<R> {
     }
 
     /// The applied and flushed positions, if they have changed since the last call.
+    #[inline]
     pub fn progress(&mut self) -> Option<ConsensusInput> {
-        let (applied, flushed) = (self.state.applied.index, self.state.store.flushed());
-        let progress = (applied, flushed.index, flushed.term);
-        if self.reported.replace(progress) == Some(progress) {
-            return None;
-        }
-        Some(ConsensusInput::Applied { shard: self.state.handle.id, applied, flushed: (flushed.index, flushed.term) })
+        let (applied, flushed) = (self.state.applied.index, self.state.store.flushed_entry());
+        let is_new = self.reported.replace((applied, flushed)) != Some((applied, flushed));
+        is_new.then_some(ConsensusInput::Applied { shard: self.state.handle.id, applied, flushed })
     }
 
     /// Makes the next `progress` report even unchanged positions.

@@ -34,6 +34,10 @@ impl<R> Default for Tails<R> {
 }
 
 impl<R> Tails<R> {
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     /// Answers a request for events, or lets it wait for the next one.
     pub fn add(&mut self, task: Task<R>, cx: &mut Context<'_, R>) -> Step {
         let Some((after, wait_ms)) = task.request.work.awaited_events() else { return Ok(()) };

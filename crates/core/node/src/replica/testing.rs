@@ -76,7 +76,8 @@ impl Bench {
             let StateOutput::Consensus(ConsensusInput::Propose { sequence, entries, .. }) = proposal else { continue };
             let index = self.state.applied.index + 1;
             let entry = Entry { term: TERM, index, kind: EntryKind::Normal, data: entries[0].clone() };
-            let (_, _, payload) = self.state.apply(&[entry], false).unwrap().entries.remove(0);
+            let payload = crate::worker::entry::Header::of(&entry);
+            self.state.apply(&[entry], false).unwrap();
             self.run(|proposer, cx| {
                 proposer.proposals.pending.placed(sequence, 1, TERM, index);
                 proposer.applied(sequence, cx);

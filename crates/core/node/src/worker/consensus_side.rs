@@ -35,6 +35,7 @@ use crate::worker::shard_set::ShardSet;
 use archive_lag::ArchiveLag;
 use catch_up::CatchUp;
 use consensus::{Barrier, Config, Group, HardState, MessageKind, Ready, Restored, Role};
+use effects::Round;
 use proposals::Proposals;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -113,6 +114,15 @@ struct Slot<D: Disk> {
     damage: Option<String>,
 }
 
+/// One group's part of a write set.
+#[derive(Clone, Copy)]
+struct Write {
+    ticket: u64,
+    shard: ShardId,
+    /// The group's persist number.
+    number: u64,
+}
+
 /// All Raft groups of one worker.
 pub struct ConsensusSide<D: Disk> {
     node: NodeId,
@@ -124,7 +134,8 @@ pub struct ConsensusSide<D: Disk> {
     touched: ShardSet,
     /// The buffer for the groups' output. It is empty between rounds.
     ready: Ready,
-    in_flight: VecDeque<(u64, Vec<(ShardId, u64)>)>,
+    /// The groups' writes that are not durable yet, in order of their tickets.
+    in_flight: VecDeque<Write>,
     next_ticket: u64,
     /// For the next write set: the first records of logs that start anew, and the shards whose log is removed.
     begun: BTreeMap<ShardId, Vec<Record>>,
@@ -247,9 +258,9 @@ impl<D: Disk + Clone> ConsensusSide<D> {
         match input {
             ConsensusInput::Tick => self.tick(now, out),
             ConsensusInput::Raft(shard, message) if message.kind == MessageKind::Repair => {
-                self.repair_requested(shard, *message, now, out);
+                self.repair_requested(shard, message, now, out);
             }
-            ConsensusInput::Raft(shard, message) => self.raft(shard, *message, now, out),
+            ConsensusInput::Raft(shard, message) => self.raft(shard, message, now, out),
             ConsensusInput::LinkDown(node) => self.for_led_by(node, now, |slot| slot.group.suspect_leader(now)),
             // An unreachable node is evidence too: all groups that it leads elect at once, in order of rank, instead of
             // each after its own random timeout.
@@ -267,7 +278,7 @@ impl<D: Disk + Clone> ConsensusSide<D> {
             }
             // Raft has no part in a repair.
             ConsensusInput::SnapshotInstalled { message, .. } if message.kind == MessageKind::Repair => {}
-            ConsensusInput::SnapshotInstalled { shard, message } => self.raft(shard, *message, now, out),
+            ConsensusInput::SnapshotInstalled { shard, message } => self.raft(shard, message, now, out),
             ConsensusInput::SnapshotReported { shard, to, installed } => {
                 self.snapshot_reported(shard, to, installed, now)
             }
@@ -298,37 +309,47 @@ impl<D: Disk + Clone> ConsensusSide<D> {
         if self.failed {
             return;
         }
-        let mut set = WriteSet::default();
-        if !self.removed.is_empty() || !self.begun.is_empty() {
-            let removed = std::mem::take(&mut self.removed).into_iter().map(|shard| Record::Remove { shard });
-            set.records.extend(removed.chain(std::mem::take(&mut self.begun).into_values().flatten()));
-        }
-        let mut numbers = Vec::new();
-        let mut faults = Vec::new();
-        let retention = self.retention();
-        let touched = self.touched.take();
+        let (ticket, touched) = (self.next_ticket, self.touched.take());
+        let mut records = self.take_log_changes();
+        let mut has_faults = false;
         for &shard in &touched {
             let Some(slot) = self.slots.get_mut(&shard) else { continue };
-            while slot.group.ready(now, &mut self.ready) {
-                slot.take(self.node, &mut self.ready, &mut set, &mut numbers, now, out);
-            }
-            if let Some(record) = slot.truncate_log(&self.log, &retention, now) {
-                set.records.push(record);
-            }
+            let (shards, in_flight) = (touched.len(), &mut self.in_flight);
+            let round = &mut Round { ticket, shards, records: &mut records, in_flight, now, out };
+            while slot.group.ready(now, &mut self.ready) && slot.take(&mut self.ready, round) {}
             slot.publish(now, out);
-            if let Some(why) = slot.damage.take().or_else(|| slot.group.fault().map(|fault| fault.to_string())) {
-                faults.push((shard, why));
+            has_faults |= slot.damage.is_some() || slot.group.fault().is_some();
+            if slot.may_truncate() {
+                has_faults |= self.truncate_log(shard, &mut records, now);
             }
+        }
+        if !records.is_empty() {
+            self.next_ticket += 1;
+            out.push(ConsensusOutput::Persist(ticket, WriteSet { records }));
+        }
+        if has_faults {
+            self.rebuild_faulty(&touched, now, out);
         }
         self.touched.recycle(touched);
-        if !set.records.is_empty() {
-            let ticket = self.next_ticket;
-            self.next_ticket += 1;
-            self.in_flight.push_back((ticket, numbers));
-            out.push(ConsensusOutput::Persist(ticket, set));
+    }
+
+    /// The records that remove logs, and then those that begin new ones.
+    #[inline]
+    fn take_log_changes(&mut self) -> Vec<Record> {
+        if self.removed.is_empty() && self.begun.is_empty() {
+            return Vec::new();
         }
-        for (shard, why) in faults {
-            self.rebuild(shard, why, now, out);
+        let removed = std::mem::take(&mut self.removed).into_iter().map(|shard| Record::Remove { shard });
+        removed.chain(std::mem::take(&mut self.begun).into_values().flatten()).collect()
+    }
+
+    #[cold]
+    fn rebuild_faulty(&mut self, shards: &[ShardId], now: Mono, out: &mut Vec<ConsensusOutput>) {
+        for &shard in shards {
+            let Some(slot) = self.slots.get_mut(&shard) else { continue };
+            if let Some(why) = slot.damage.take().or_else(|| slot.group.fault().map(|fault| fault.to_string())) {
+                self.rebuild(shard, why, now, out);
+            }
         }
     }
 
@@ -356,13 +377,10 @@ impl<D: Disk + Clone> ConsensusSide<D> {
     }
 
     fn persisted(&mut self, ticket: u64, now: Mono) {
-        while self.in_flight.front().is_some_and(|(t, _)| *t <= ticket) {
-            let Some((_, numbers)) = self.in_flight.pop_front() else { break };
-            for (shard, number) in numbers {
-                if let Some(slot) = self.slots.get_mut(&shard) {
-                    slot.mark_durable(number, now);
-                    self.touched.insert(shard);
-                }
+        while let Some(Write { shard, number, .. }) = self.in_flight.pop_front_if(|write| write.ticket <= ticket) {
+            if let Some(slot) = self.slots.get_mut(&shard) {
+                slot.mark_durable(number, now);
+                self.touched.insert(shard);
             }
         }
     }

@@ -10,6 +10,7 @@
 //! payload. The version is 1, or 2 for an entry that rewinds the shard's time.
 
 use bytes::Bytes;
+use consensus::{Entry, EntryKind};
 use stdx::codec::{DecodeError, Put, Reader};
 use stdx::{NodeId, WallMs};
 use storage::{Batch, OpRef};
@@ -87,6 +88,13 @@ pub struct Header {
 }
 
 impl Header {
+    /// The header of an entry that has been applied. Raft's own entries have none.
+    #[inline]
+    pub fn of(entry: &Entry) -> Option<Header> {
+        if entry.kind == EntryKind::Normal { Header::decode(&entry.data).ok() } else { None }
+    }
+
+    #[inline]
     fn decode(payload: &[u8]) -> Result<Header, DecodeError> {
         let stamp = match *payload.first().ok_or(DecodeError::Truncated)? {
             VERSION => Stamp::Advance,
@@ -99,6 +107,7 @@ impl Header {
     }
 
     /// Like [`Payload::decode`], but appends the batch to `changes`, which borrow from the payload.
+    #[inline]
     pub fn decode_with<'a>(payload: &'a Bytes, changes: &mut Vec<OpRef<'a>>) -> Result<Header, DecodeError> {
         let header = Header::decode(payload)?;
         OpRef::decode_into(payload, HEADER_BYTES, changes)?;

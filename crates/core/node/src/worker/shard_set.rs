@@ -7,8 +7,6 @@ use stdx::ShardId;
 pub(super) struct ShardSet {
     /// In ascending order.
     shards: Vec<ShardId>,
-    /// An empty list, which takes the place of `shards` during a round's end.
-    spare: Vec<ShardId>,
 }
 
 impl ShardSet {
@@ -34,13 +32,15 @@ impl ShardSet {
     /// Empties the set, and returns its shards in ascending order. Give the list back with `recycle`.
     #[inline]
     pub fn take(&mut self) -> Vec<ShardId> {
-        std::mem::replace(&mut self.shards, std::mem::take(&mut self.spare))
+        std::mem::take(&mut self.shards)
     }
 
     #[inline]
     pub fn recycle(&mut self, mut taken: Vec<ShardId>) {
-        taken.clear();
-        self.spare = taken;
+        if self.shards.is_empty() {
+            taken.clear();
+            self.shards = taken;
+        }
     }
 }
 

@@ -5,7 +5,7 @@
 //!    or  ├ 0 u8 ┼ a command or a reply ┤ for a successor of the message before it (`successor`)
 //! ```
 
-use super::frame::{Frame, FrameError, Link, MAX_BODY_BYTES, decode_frame, encode_frame};
+use super::frame::{FrameError, Link, MAX_BODY_BYTES, decode_frame, encode_frame};
 use super::hello::PROTOCOL_VERSION;
 use super::message::{WITH_BUNDLES, decode_body, kind, put_body, version_for};
 use super::successor::{self, Predecessor};
@@ -95,7 +95,8 @@ impl Bundle {
         let message = if version == successor::MARK {
             self.latest.read_successor(&mut self.rest).map_err(malformed)?
         } else {
-            let message = decode_body(self.next_frame(version).map_err(malformed)?)?;
+            let (kind, rest) = self.next_header(version).map_err(malformed)?;
+            let message = decode_body(version, kind, &mut self.rest, rest)?;
             self.latest = Predecessor::of(&message);
             message
         };
@@ -106,12 +107,14 @@ impl Bundle {
         Ok(message)
     }
 
-    fn next_frame(&mut self, version: u8) -> Result<Frame, DecodeError> {
+    /// The kind of the next message, and the bytes behind its body.
+    #[inline]
+    fn next_header(&mut self, version: u8) -> Result<(u8, usize), DecodeError> {
         let (kind, length) = (self.rest.u8()?, self.rest.u32()?);
         if !(1..=PROTOCOL_VERSION).contains(&version) {
             return Err(DecodeError::Malformed("version of a message in a bundle"));
         }
-        Ok(Frame { version, kind, body: self.rest.take(length as usize)? })
+        Ok((kind, self.rest.remaining().checked_sub(length as usize).ok_or(DecodeError::Truncated)?))
     }
 }
 

@@ -139,6 +139,7 @@ pub(super) fn encode_frame(
 
 /// The checksum of `checked` and the frame's body. It overwrites the frame's header, so that one pass covers both: for a small
 /// frame, starting a pass costs more than its bytes.
+#[inline]
 fn checksum(checked: &[u8; CHECKED_HEADER_BYTES], frame: &mut [u8]) -> u32 {
     let covered = &mut frame[HEADER_BYTES - CHECKED_HEADER_BYTES..];
     covered[..CHECKED_HEADER_BYTES].copy_from_slice(checked);
@@ -170,13 +171,13 @@ fn packed(plain: &[u8]) -> Option<Vec<u8>> {
 ///
 /// # Errors
 /// The bytes are not a frame, have a version outside `versions`, are damaged, or are longer than `limit`.
+#[inline]
 pub(super) fn decode_frame(
     buffer: &mut BytesMut,
     versions: RangeInclusive<u8>,
     limit: usize,
 ) -> Result<Option<Frame>, FrameError> {
-    let seen = buffer.len().min(MAGIC.len());
-    if buffer[..seen] != MAGIC[..seen] {
+    if buffer.iter().zip(MAGIC).any(|(byte, expected)| *byte != expected) {
         return Err(FrameError::Garbage);
     }
     let Some(&header) = buffer.first_chunk::<HEADER_BYTES>() else { return Ok(None) };
@@ -204,8 +205,8 @@ pub(super) fn decode_frame(
         buffer[..HEADER_BYTES].copy_from_slice(&header);
         return Err(FrameError::Checksum);
     }
-    buffer.advance(HEADER_BYTES);
-    let body = buffer.split_to(length).freeze();
+    let mut body = buffer.split_to(HEADER_BYTES + length).freeze();
+    body.advance(HEADER_BYTES);
     let body = if flags & FLAG_COMPRESSED == 0 { body } else { decompress(&body, limit)? };
     Ok(Some(Frame { version, kind, body }))
 }

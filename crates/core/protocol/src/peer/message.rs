@@ -109,18 +109,38 @@ pub(super) fn version_for(message: &PeerMessage, spoken: u8) -> u8 {
 ///
 /// # Errors
 /// The link has lost its framing and must be closed.
+#[inline]
 pub fn decode(buffer: &mut BytesMut) -> Result<Option<PeerMessage>, FrameError> {
     let versions = OLDEST_VERSION..=PROTOCOL_VERSION;
-    decode_frame(buffer, versions, MAX_BODY_BYTES)?.map(decode_body).transpose()
+    let Some(Frame { version, kind, body }) = decode_frame(buffer, versions, MAX_BODY_BYTES)? else { return Ok(None) };
+    decode_body(version, kind, &mut Reader::new(body), 0).map(Some)
 }
 
-#[inline]
-pub(super) fn decode_body(Frame { version, kind, body }: Frame) -> Result<PeerMessage, FrameError> {
+/// Decodes the body that ends where `r` has `rest` bytes left.
+#[inline(always)]
+pub(super) fn decode_body(version: u8, kind: u8, r: &mut Reader, rest: usize) -> Result<PeerMessage, FrameError> {
+    if kind != tag::RAFT {
+        let body = r.take(r.remaining() - rest).map_err(|error| FrameError::Malformed { kind, error })?;
+        return decode_other(version, kind, body);
+    }
+    let malformed = |error| FrameError::Malformed { kind, error };
+    let (shard, message) = raft(r).map_err(malformed)?;
+    match r.remaining().checked_sub(rest) {
+        Some(0) => Ok(PeerMessage::Raft { shard, message }),
+        Some(trailing) => Err(malformed(DecodeError::Trailing(trailing))),
+        None => Err(malformed(DecodeError::Truncated)),
+    }
+}
+
+fn raft(r: &mut Reader) -> Result<(ShardId, Box<Message>), DecodeError> {
+    Wire::read(r)
+}
+
+fn decode_other(version: u8, kind: u8, body: Bytes) -> Result<PeerMessage, FrameError> {
     let mut r = Reader::new(body);
     let malformed = |error| FrameError::Malformed { kind, error };
     // The frequent kinds are decoded apart from the many others, whose function has a large stack frame.
     let message = match kind {
-        tag::RAFT => raft(&mut r),
         tag::FORWARD => forwarded(&mut r),
         tag::FORWARD_REPLY => forwarded_reply(version, &mut r),
         _ => take_body(kind, version, &mut r).transpose().ok_or(FrameError::UnexpectedKind(kind))?,
@@ -128,10 +148,6 @@ pub(super) fn decode_body(Frame { version, kind, body }: Frame) -> Result<PeerMe
     let message = message.map_err(malformed)?;
     r.finish().map_err(malformed)?;
     Ok(message)
-}
-
-fn raft(r: &mut Reader) -> Result<PeerMessage, DecodeError> {
-    Ok(PeerMessage::Raft { shard: ShardId::read(r)?, message: Box::new(Message::read(r)?) })
 }
 
 #[inline(always)]
@@ -322,7 +338,7 @@ fn take_body(kind: u8, version: u8, r: &mut Reader) -> Result<Option<PeerMessage
         tag::SESSION_CLOSED => PeerMessage::SessionClosed { session: SessionId::read(r)? },
         tag::SNAPSHOT_OFFER => {
             let (shard, id, stamp_ms) = Wire::read(r)?;
-            let (meta, message) = (Box::new(SnapshotMeta::read(r)?), Box::new(Message::read(r)?));
+            let (meta, message) = (Box::new(SnapshotMeta::read(r)?), Wire::read(r)?);
             PeerMessage::SnapshotOffer { shard, id: SnapshotId(id), meta, stamp_ms, message }
         }
         tag::SNAPSHOT_FETCH => {

@@ -1,6 +1,6 @@
 //! The values of `consensus`.
 
-use super::wire::Wire;
+use super::wire::{Wire, from_zigzag};
 use bytes::Bytes;
 use consensus::{Entry, EntryKind, Membership, Message, MessageKind, SnapshotMeta};
 use stdx::NodeId;
@@ -10,52 +10,61 @@ const REJECT: u8 = 1;
 const HAS_SNAPSHOT: u8 = 2;
 const PAIR: u8 = 4;
 
+/// The encodings of the most frequent lengths.
+const EMPTY: &[u8] = &[0];
+const ONE: &[u8] = &[1];
+
 const ENTRY_NORMAL: u8 = 1;
 const ENTRY_MEMBERSHIP: u8 = 2;
 
-impl Wire for Message {
+impl Wire for Box<Message> {
     fn put(&self, out: &mut Vec<u8>) {
-        out.put_u8(self.kind as u8);
         let flags = [(self.reject, REJECT), (self.snapshot.is_some(), HAS_SNAPSHOT), (self.pair, PAIR)];
-        out.put_u8(flags.into_iter().filter(|(set, _)| *set).map(|(_, flag)| flag).sum());
-        self.from.put(out);
-        self.to.put(out);
-        for number in [self.term, self.log_term, self.index, self.commit, self.commit_term, self.reject_hint] {
+        out.extend_from_slice(&[self.kind as u8, flags.into_iter().map(|(set, flag)| u8::from(set) * flag).sum()]);
+        let Message { from, to, term, log_term, index, commit, commit_term, reject_hint, .. } = **self;
+        for number in [from.0, to.0, term, log_term, index, commit, commit_term, reject_hint] {
             number.put(out);
         }
         self.priority.put(out);
         self.sent_at.put(out);
-        self.context.put(out);
+        if self.context.is_empty() {
+            out.put_u8(0)
+        } else {
+            self.context.put(out)
+        }
         self.entries.put(out);
         if let Some(snapshot) = &self.snapshot {
             snapshot.put(out);
         }
     }
 
-    fn read(r: &mut Reader) -> Result<Message, DecodeError> {
+    /// Fills the box in place, because a message is too large to be moved cheaply.
+    #[inline]
+    fn read(r: &mut Reader) -> Result<Box<Message>, DecodeError> {
         let kind = message_kind(r.u8()?)?;
         let flags = r.u8()?;
         if flags & !(REJECT | HAS_SNAPSHOT | PAIR) != 0 {
             return Err(DecodeError::Malformed("flags of a Raft message"));
         }
-        Ok(Message {
-            kind,
-            from: NodeId::read(r)?,
-            to: NodeId::read(r)?,
-            term: r.varint()?,
-            log_term: r.varint()?,
-            index: r.varint()?,
-            commit: r.varint()?,
-            commit_term: r.varint()?,
-            reject: flags & REJECT != 0,
-            reject_hint: r.varint()?,
-            priority: i64::read(r)?,
-            sent_at: r.varint()?,
-            pair: flags & PAIR != 0,
-            context: Bytes::read(r)?,
-            entries: Vec::read(r)?,
-            snapshot: if flags & HAS_SNAPSHOT != 0 { Some(Box::new(SnapshotMeta::read(r)?)) } else { None },
-        })
+        let [from, to, term, log_term, index, commit, commit_term, reject_hint, priority, sent_at] = r.varints()?;
+        let (reject, pair, priority) = (flags & REJECT != 0, flags & PAIR != 0, from_zigzag(priority));
+        let plain = Message::new(kind, NodeId(from), NodeId(to), term);
+        let mut message = Box::write(
+            Box::new_uninit(),
+            Message { log_term, index, commit, commit_term, reject, reject_hint, priority, sent_at, pair, ..plain },
+        );
+        if !r.skip_if(EMPTY) {
+            message.context = Bytes::read(r)?;
+        }
+        if r.skip_if(ONE) {
+            message.entries = vec![Entry::read(r)?];
+        } else if !r.skip_if(EMPTY) {
+            message.entries = Vec::read(r)?;
+        }
+        if flags & HAS_SNAPSHOT != 0 {
+            message.snapshot = Some(Box::new(SnapshotMeta::read(r)?));
+        }
+        Ok(message)
     }
 }
 
@@ -82,6 +91,7 @@ fn message_kind(tag: u8) -> Result<MessageKind, DecodeError> {
 }
 
 impl Wire for Entry {
+    #[inline(always)]
     fn put(&self, out: &mut Vec<u8>) {
         out.put_u8(match self.kind {
             EntryKind::Normal => ENTRY_NORMAL,
@@ -92,13 +102,15 @@ impl Wire for Entry {
         self.data.put(out);
     }
 
+    #[inline(always)]
     fn read(r: &mut Reader) -> Result<Entry, DecodeError> {
         let kind = match r.u8()? {
             ENTRY_NORMAL => EntryKind::Normal,
             ENTRY_MEMBERSHIP => EntryKind::Membership,
             _ => return Err(DecodeError::Malformed("kind of an entry")),
         };
-        Ok(Entry { kind, term: r.varint()?, index: r.varint()?, data: r.bytes()? })
+        let [term, index] = r.varints()?;
+        Ok(Entry { kind, term, index, data: r.bytes()? })
     }
 }
 

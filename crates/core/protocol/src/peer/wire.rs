@@ -58,13 +58,18 @@ impl Wire for u8 {
 
 /// Zigzag, so that small negative numbers are short.
 impl Wire for i64 {
+    #[inline]
     fn put(&self, out: &mut Vec<u8>) {
         out.put_varint(((*self << 1) ^ (*self >> 63)) as u64);
     }
+    #[inline]
     fn read(r: &mut Reader) -> Result<i64, DecodeError> {
-        let v = r.varint()?;
-        Ok((v >> 1) as i64 ^ -((v & 1) as i64))
+        r.varint().map(from_zigzag)
     }
+}
+
+pub(super) fn from_zigzag(v: u64) -> i64 {
+    (v >> 1) as i64 ^ -((v & 1) as i64)
 }
 
 impl Wire for bool {

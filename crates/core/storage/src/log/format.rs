@@ -126,16 +126,19 @@ impl RecordHeader {
 }
 
 /// Bytes that a record with this much payload takes.
+#[inline]
 pub(crate) fn record_size(payload: usize) -> u64 {
     (RECORD_HEADER_BYTES as u64 + payload as u64).next_multiple_of(u64::from(RECORD_ALIGN))
 }
 
 /// Bytes that the commit of a round over this many shards takes.
+#[inline]
 pub(crate) fn commit_size(shards: usize) -> u64 {
     record_size(COMMIT_FIXED + COMMIT_PAIR * shards)
 }
 
 /// Bytes of a hard state record.
+#[inline]
 pub(crate) fn hard_state_size() -> u64 {
     record_size(HARD_STATE_PAYLOAD)
 }
@@ -175,12 +178,10 @@ pub(crate) struct Commit {
 
 impl Commit {
     fn encode(&self, out: &mut Vec<u8>) {
-        for v in [self.round_start, self.synced, self.epoch, self.base, self.digest, self.records] {
-            out.put_u32(v);
-        }
+        let fixed = [self.round_start, self.synced, self.epoch, self.base, self.digest, self.records];
+        out.extend_from_slice(fixed.map(u32::to_le_bytes).as_flattened());
         for (shard, records) in &self.shards {
-            out.put_u32(shard.0);
-            out.put_u32(*records);
+            out.extend_from_slice([shard.0, *records].map(u32::to_le_bytes).as_flattened());
         }
     }
 
@@ -243,8 +244,8 @@ pub(crate) struct Encoder {
     /// The checksums of the round's records, of which the commit holds a digest.
     checksums: Vec<[u8; 4]>,
     shards: Vec<(ShardId, u32)>,
-    /// The buffer for a commit's payload.
-    commit_payload: Vec<u8>,
+    /// The seed, vote and payload checksum of the last hard state. Nearly every round repeats them.
+    vote_crc: Option<(u32, u64, u32)>,
 }
 
 /// The capacity that the buffer keeps after an unusually large round. An ordinary round fits without allocating.
@@ -252,6 +253,7 @@ const BUFFER_KEEP_BYTES: usize = 4 << 20;
 
 impl Encoder {
     /// Starts a round in the segment with this seed.
+    #[inline]
     pub(crate) fn begin(&mut self, seed: u32) {
         self.buffer.clear();
         self.buffer.shrink_to(BUFFER_KEEP_BYTES);
@@ -266,13 +268,21 @@ impl Encoder {
     }
 
     /// An entry's record, and its offset within the round. Data is below 4 GiB: the writer has checked it.
+    #[inline]
     pub(crate) fn entry(&mut self, tag: Tag, shard: ShardId, term: u64, index: u64, kind: u8, data: &[u8]) -> u32 {
         self.put(tag, shard, term, index, kind, data)
     }
 
     /// A hard state.
     pub(crate) fn hard_state(&mut self, shard: ShardId, state: &HardState) {
-        self.put(Tag::HardState, shard, state.term, state.commit, 0, &state.vote.to_le_bytes());
+        let at = self.begin_record();
+        self.buffer.put_u64(state.vote);
+        let known = self.vote_crc.filter(|(seed, vote, _)| (*seed, *vote) == (self.seed, state.vote));
+        let payload_crc = known.map_or_else(|| self.payload_crc(at), |(.., crc)| crc);
+        self.vote_crc = Some((self.seed, state.vote, payload_crc));
+        let fields =
+            Fields { tag: Tag::HardState, shard, term: state.term, index: state.commit, kind: 0, sealed: false };
+        self.end_counted_record(at, fields, payload_crc);
     }
 
     /// A start, a reset or a removal.
@@ -293,57 +303,91 @@ impl Encoder {
     /// Ends the round.
     pub(crate) fn commit(&mut self, round_start: u32, synced: u32, epoch: u32, base: u32) {
         let mut shards = std::mem::take(&mut self.shards);
-        shards.sort_unstable_by_key(|(shard, _)| *shard);
-        shards.dedup_by(|next, kept| {
-            let same = next.0 == kept.0;
-            if same {
-                kept.1 += next.1;
-            }
-            same
-        });
+        if !shards.is_sorted_by(|a, b| a.0 < b.0) {
+            shards.sort_unstable_by_key(|(shard, _)| *shard);
+            shards.dedup_by(|next, kept| {
+                let same = next.0 == kept.0;
+                if same {
+                    kept.1 += next.1;
+                }
+                same
+            });
+        }
         let digest = crc32c_append_in_place(self.seed, self.checksums.as_flattened_mut());
         let records = self.checksums.len() as u32;
+        let at = self.begin_record();
         let commit = Commit { round_start, synced, epoch, base, digest, records, shards };
-        let mut payload = std::mem::take(&mut self.commit_payload);
-        payload.clear();
-        commit.encode(&mut payload);
-        self.put_record(Tag::Commit, ShardId(0), 0, 0, 0, &payload);
-        (self.shards, self.commit_payload) = (commit.shards, payload);
+        commit.encode(&mut self.buffer);
+        self.shards = commit.shards;
+        let fields = Fields { tag: Tag::Commit, shard: ShardId(0), term: 0, index: 0, kind: 0, sealed: false };
+        let payload_crc = self.payload_crc(at);
+        self.end_record(at, fields, payload_crc);
     }
 
     fn put(&mut self, tag: Tag, shard: ShardId, term: u64, index: u64, kind: u8, payload: &[u8]) -> u32 {
-        match self.shards.last_mut() {
-            Some((last, records)) if *last == shard => *records += 1,
-            _ => self.shards.push((shard, 1)),
-        }
-        let (at, checksum) = self.put_record(tag, shard, term, index, kind, payload);
-        self.checksums.push(checksum.to_le_bytes());
-        at
-    }
-
-    fn put_record(&mut self, tag: Tag, shard: ShardId, term: u64, index: u64, kind: u8, payload: &[u8]) -> (u32, u32) {
-        let at = self.buffer.len();
-        self.buffer.extend_from_slice(&[0; RECORD_HEADER_BYTES]);
+        let at = self.begin_record();
         let sealer = self.sealer.as_mut().filter(|_| matches!(tag, Tag::Entry | Tag::Moved));
-        let sealed = sealer.is_some();
+        let fields = Fields { tag, shard, term, index, kind, sealed: sealer.is_some() };
         match sealer {
             Some(sealer) => sealer.seal(Context { shard, term, index, kind }, payload, &mut self.buffer),
             None => self.buffer.extend_from_slice(payload),
         }
-        let (h, payload) = self.buffer[at..].split_at_mut(RECORD_HEADER_BYTES);
-        h[4..8].copy_from_slice(&crc32c_append_in_place(self.seed, payload).to_le_bytes());
-        h[8..12].copy_from_slice(&(payload.len() as u32).to_le_bytes());
-        h[12..16].copy_from_slice(&shard.0.to_le_bytes());
-        h[16..24].copy_from_slice(&term.to_le_bytes());
-        h[24..32].copy_from_slice(&index.to_le_bytes());
-        h[32] = tag as u8;
-        h[33] = kind;
-        h[34] = u8::from(sealed);
+        let payload_crc = self.payload_crc(at);
+        self.end_counted_record(at, fields, payload_crc);
+        at as u32
+    }
+
+    /// Leaves space for a header, behind which the payload is appended. Returns the record's offset.
+    #[inline(always)]
+    fn begin_record(&mut self) -> usize {
+        self.buffer.extend_from_slice(&[0; RECORD_HEADER_BYTES]);
+        self.buffer.len() - RECORD_HEADER_BYTES
+    }
+
+    #[inline(always)]
+    fn payload_crc(&mut self, at: usize) -> u32 {
+        crc32c_append_in_place(self.seed, &mut self.buffer[at + RECORD_HEADER_BYTES..])
+    }
+
+    /// Ends a record that the round's commit covers.
+    #[inline(always)]
+    fn end_counted_record(&mut self, at: usize, fields: Fields, payload_crc: u32) {
+        match self.shards.last_mut() {
+            Some((last, records)) if *last == fields.shard => *records += 1,
+            _ => self.shards.push((fields.shard, 1)),
+        }
+        let checksum = self.end_record(at, fields, payload_crc);
+        self.checksums.push(checksum.to_le_bytes());
+    }
+
+    /// Fills in the header, pads the record, and returns its checksum.
+    #[inline(always)]
+    fn end_record(&mut self, at: usize, fields: Fields, payload_crc: u32) -> u32 {
+        let end = self.buffer.len();
+        let h = &mut self.buffer[at..at + RECORD_HEADER_BYTES];
+        h[4..8].copy_from_slice(&payload_crc.to_le_bytes());
+        h[8..12].copy_from_slice(&((end - at - RECORD_HEADER_BYTES) as u32).to_le_bytes());
+        h[12..16].copy_from_slice(&fields.shard.0.to_le_bytes());
+        h[16..24].copy_from_slice(&fields.term.to_le_bytes());
+        h[24..32].copy_from_slice(&fields.index.to_le_bytes());
+        h[32..35].copy_from_slice(&[fields.tag as u8, fields.kind, u8::from(fields.sealed)]);
         let checksum = crc32c_append_in_place(self.seed, &mut h[4..]);
         h[..4].copy_from_slice(&checksum.to_le_bytes());
-        self.buffer.resize(self.buffer.len().next_multiple_of(RECORD_ALIGN as usize), 0);
-        (at as u32, checksum)
+        self.buffer.extend_from_slice(&[0; RECORD_ALIGN as usize]);
+        self.buffer.truncate(end.next_multiple_of(RECORD_ALIGN as usize));
+        checksum
     }
+}
+
+/// The fields of a record's header that its payload does not determine.
+#[derive(Clone, Copy)]
+struct Fields {
+    tag: Tag,
+    shard: ShardId,
+    term: u64,
+    index: u64,
+    kind: u8,
+    sealed: bool,
 }
 
 /// The header of a segment.

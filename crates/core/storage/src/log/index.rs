@@ -13,7 +13,7 @@ use encryption::{KeyId, Keys};
 use parking_lot::RwLock;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
-use stdx::ShardId;
+use stdx::{ShardId, ShardMap};
 
 /// An entry's place on disk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -29,6 +29,7 @@ const _: () = assert!(size_of::<Location>() <= 24, "there is one of these in mem
 
 impl Location {
     /// Bytes on disk.
+    #[inline]
     pub(crate) fn size(&self) -> u64 {
         format::record_size(self.length as usize)
     }
@@ -67,8 +68,17 @@ impl Group {
         }
     }
 
+    #[inline]
     pub(crate) fn last_index(&self) -> u64 {
         self.start.index + self.entries.len() as u64
+    }
+
+    /// Removes the entries from `first` on.
+    #[cold]
+    fn split_off(&mut self, first: u64) -> VecDeque<Location> {
+        let removed = self.entries.split_off((first - self.start.index - 1) as usize);
+        self.bytes -= removed.iter().map(Location::size).sum::<u64>();
+        removed
     }
 
     pub(crate) fn location(&self, index: u64) -> Option<&Location> {
@@ -158,7 +168,7 @@ pub(crate) enum Change {
 
 /// All groups and segments.
 pub(crate) struct Index<F> {
-    pub groups: BTreeMap<ShardId, Group>,
+    pub groups: ShardMap<Group>,
     pub segments: BTreeMap<u32, Segment<F>>,
     pub keys: Arc<dyn Keys>,
 }
@@ -173,7 +183,7 @@ impl<F: DiskFile> Index<F> {
             Change::Entries { shard, first, from, count } => self.append(shard, first, &locations[from..from + count]),
             Change::Moved { shard, index, to } => self.relocate(shard, index, to),
             Change::HardState { shard, state, segment } => {
-                let group = self.groups.entry(shard).or_default();
+                let group = self.groups.get_or_default(shard);
                 (group.hard_state, group.hard_at) = (state, Some(segment));
             }
             Change::Start { shard, start, reset, segment } => self.start(shard, start, reset, segment),
@@ -183,12 +193,12 @@ impl<F: DiskFile> Index<F> {
                 }
             }
             Change::State { shard, segment } => {
-                let group = self.groups.entry(shard).or_default();
+                let group = self.groups.get_or_default(shard);
                 (group.start_at, group.hard_at) = (Some(segment), Some(segment));
                 group.fence_at = group.fence.map(|_| segment);
             }
             Change::Quarantine { shard, segment, offset } => {
-                let group = self.groups.entry(shard).or_default();
+                let group = self.groups.get_or_default(shard);
                 (group.fence, group.fence_at) = (Some((segment, offset)), Some(segment));
                 group.bytes = 0;
                 let dropped = std::mem::take(&mut group.entries);
@@ -198,24 +208,25 @@ impl<F: DiskFile> Index<F> {
     }
 
     fn append(&mut self, shard: ShardId, first: u64, locations: &[Location]) {
-        let group = self.groups.entry(shard).or_default();
+        let group = self.groups.get_or_default(shard);
         assert!(group.fence.is_none(), "a quarantined group takes no entries");
         assert!(
             group.start.index < first && first <= group.last_index() + 1,
             "entries begin after the log's start and leave no gap"
         );
-        let keep = first.saturating_sub(group.start.index + 1) as usize;
-        let replaced = if keep < group.entries.len() { group.entries.split_off(keep) } else { VecDeque::new() };
-        group.bytes -= replaced.iter().map(Location::size).sum::<u64>();
         let added = locations.iter().map(Location::size).sum::<u64>();
+        let replaced = (first <= group.last_index()).then(|| group.split_off(first));
         group.bytes += added;
-        group.entries.extend(locations);
+        locations.iter().for_each(|location| group.entries.push_back(*location));
         if let Some(segment) = locations.first().and_then(|l| self.segments.get_mut(&l.segment)) {
             segment.live += added;
         }
-        self.release(replaced);
+        if let Some(replaced) = replaced {
+            self.release(replaced);
+        }
     }
 
+    #[inline(never)]
     fn relocate(&mut self, shard: ShardId, index: u64, to: Location) {
         let Some(group) = self.groups.get_mut(&shard) else { return };
         let Some(at) = index.checked_sub(group.start.index + 1) else { return };
@@ -229,8 +240,9 @@ impl<F: DiskFile> Index<F> {
         self.release([from]);
     }
 
+    #[inline(never)]
     fn start(&mut self, shard: ShardId, start: Position, reset: bool, segment: u32) {
-        let group = self.groups.entry(shard).or_default();
+        let group = self.groups.get_or_default(shard);
         assert!(group.start.index <= start.index, "a log's start never moves back");
         assert!(reset || start.index <= group.last_index(), "only a reset moves the start beyond the last entry");
         let gone = if reset { u64::MAX } else { start.index.saturating_sub(group.start.index) };
@@ -243,6 +255,7 @@ impl<F: DiskFile> Index<F> {
     }
 
     /// Takes entries off the live bytes of their segments.
+    #[inline(never)]
     fn release(&mut self, entries: impl IntoIterator<Item = Location>) {
         let mut entries = entries.into_iter().peekable();
         while let Some(first) = entries.next() {

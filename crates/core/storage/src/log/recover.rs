@@ -276,7 +276,7 @@ fn assemble<D: Disk>(
     let segments = segments.into_iter().map(|(sequence, found)| {
         (sequence, Segment { key: found.key(), file: found.file, seed: found.seed, length: found.length, live: 0 })
     });
-    let mut index = Index { groups, segments: segments.collect(), keys };
+    let mut index = Index { groups: groups.into(), segments: segments.collect(), keys };
     for location in index.groups.values().flat_map(|g| g.entries.iter()) {
         if let Some(segment) = index.segments.get_mut(&location.segment) {
             segment.live += Location::size(location);

@@ -158,9 +158,8 @@ impl<D: Disk> LogWriter<D> {
         }
         if !self.pending.is_empty() {
             let mut index = self.shared.write();
-            for change in self.pending.drain(..) {
-                index.apply(change, &self.locations);
-            }
+            self.pending.iter().for_each(|change| index.apply(*change, &self.locations));
+            self.pending.clear();
             self.locations.clear();
         }
         Ok(())
@@ -374,6 +373,7 @@ impl<D: Disk> LogWriter<D> {
         Ok(())
     }
 
+    #[inline(never)]
     fn encode_start(&mut self, shard: ShardId, start: Position) -> Result<(), LogError> {
         let mut tail = self.tail(shard)?;
         if start.index < tail.start.index {
@@ -414,28 +414,37 @@ impl<D: Disk> LogWriter<D> {
     }
 
     /// The shard's tail. An unknown shard starts with a `Remove` record, which voids any earlier records.
+    #[inline(always)]
     fn tail(&mut self, shard: ShardId) -> Result<Tail, LogError> {
         match self.tails.get(&shard) {
             Some(Tail { fence: Some((segment, offset)), .. }) => {
                 Err(LogError::Damaged(Damage { shard: Some(shard), segment: *segment, offset: *offset }))
             }
             Some(tail) => Ok(*tail),
-            None => {
-                let tail = Tail { start: Position::default(), last: 0, fence: None };
-                self.encode_remove(shard);
-                self.set_tail(shard, tail);
-                Ok(tail)
-            }
+            None => Ok(self.begin_shard(shard)),
         }
     }
 
+    #[cold]
+    fn begin_shard(&mut self, shard: ShardId) -> Tail {
+        let tail = Tail { start: Position::default(), last: 0, fence: None };
+        self.encode_remove(shard);
+        self.set_tail(shard, tail);
+        tail
+    }
+
+    #[inline(always)]
     pub(crate) fn set_tail(&mut self, shard: ShardId, tail: Tail) {
-        let before = self.tails.insert(shard, tail);
+        let before = match self.tails.get_mut(&shard) {
+            Some(known) => Some(std::mem::replace(known, tail)),
+            None => self.tails.insert(shard, tail),
+        };
         self.undo.push((shard, before));
     }
 }
 
 /// An upper bound of a write set's bytes.
+#[inline]
 fn measure(set: &WriteSet, seal_bytes: usize) -> Result<u64, LogError> {
     let mut bytes = format::commit_size(set.records.len());
     for record in &set.records {

@@ -11,6 +11,20 @@ use bytes::Bytes;
 use parking_lot::RwLockUpgradableReadGuard;
 use std::ops::ControlFlow;
 
+/// So few small changes take less time under the lock than preparing them would cost.
+const DIRECT_CHANGES_MAX: usize = 8;
+/// The largest key and value of a small change.
+const SMALL_BYTES_MAX: usize = 255;
+
+#[inline]
+fn is_small(change: &OpRef<'_>) -> bool {
+    match change {
+        OpRef::Put(key, value) => key.len().max(value.len()) <= SMALL_BYTES_MAX,
+        OpRef::Delete(key) => key.len() <= SMALL_BYTES_MAX,
+        OpRef::DeleteRange(..) => false,
+    }
+}
+
 /// A change prepared outside the lock.
 enum Ready<'b> {
     Set(Probe<'b>, Option<Incoming<'b>>),
@@ -36,7 +50,7 @@ impl Replica {
     /// Any error of the engine when a range must be resolved against it.
     /// Nothing has changed then.
     pub fn apply(&self, batches: &[Batch], applied: Applied) -> Result<(), EngineError> {
-        self.apply_with(&Vec::from_iter(batches.iter().flatten()), applied, false, || {})
+        self.apply_with(&Vec::from_iter(batches.iter().flatten()), &applied, false, || {})
     }
 
     /// As `apply`; `under_lock` runs under the write lock, so that readers see the caller's own state change atomically with the
@@ -47,10 +61,24 @@ impl Replica {
     pub fn apply_with(
         &self,
         changes: &[OpRef<'_>],
-        applied: Applied,
+        applied: &Applied,
         were_looked_up: bool,
         under_lock: impl FnOnce(),
     ) -> Result<(), EngineError> {
+        let prefetches = !were_looked_up && changes.len() >= PREFETCH_KEYS_MIN;
+        if !prefetches && changes.len() <= DIRECT_CHANGES_MAX && changes.iter().all(is_small) {
+            let mut state = self.state.write();
+            let insert = |table: &mut Table| {
+                for change in changes {
+                    match *change {
+                        OpRef::Put(key, value) => table.insert(self.shared.probe(key), Some(Incoming::new(value))),
+                        OpRef::Delete(key) => table.insert(self.shared.probe(key), None),
+                        OpRef::DeleteRange(..) => unreachable!("a range is not small"),
+                    }
+                }
+            };
+            return self.change(&mut state, insert, applied, under_lock);
+        }
         let (ready, ranges) = self.prepare(changes);
         let (mut state, resolved) = if ranges {
             // An upgradable lock: readers continue while the engine is scanned, and writers are excluded.
@@ -61,10 +89,21 @@ impl Replica {
         } else {
             (self.state.write(), Vec::new())
         };
+        self.change(&mut state, |table| self.insert_all(table, ready, resolved, prefetches), applied, under_lock)
+    }
+
+    #[inline(always)]
+    fn change(
+        &self,
+        state: &mut State,
+        insert: impl FnOnce(&mut Table),
+        applied: &Applied,
+        under_lock: impl FnOnce(),
+    ) -> Result<(), EngineError> {
         state.check()?;
         let before = state.active.memory();
-        self.insert_all(&mut state.active, ready, resolved, !were_looked_up);
-        state.applied = applied;
+        insert(&mut state.active);
+        state.applied.set(applied);
         under_lock();
         self.shared.table_changed(before, state.active.memory());
         Ok(())

@@ -49,6 +49,17 @@ pub struct Applied {
     pub membership: Bytes,
 }
 
+impl Applied {
+    /// Like `clone_from`, but leaves an unchanged membership alone.
+    #[inline]
+    pub(super) fn set(&mut self, to: &Applied) {
+        (self.index, self.term, self.stamp_ms) = (to.index, to.term, to.stamp_ms);
+        if !std::ptr::eq::<[u8]>(&*self.membership, &*to.membership) {
+            self.membership = to.membership.clone();
+        }
+    }
+}
+
 /// A replica's decoded record.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Record {

@@ -203,6 +203,14 @@ impl Replica {
         self.state.read_recursive().flushed.clone()
     }
 
+    /// The index and term of `flushed`.
+    #[inline]
+    #[must_use]
+    pub fn flushed_entry(&self) -> (u64, u64) {
+        let flushed = &self.state.read_recursive().flushed;
+        (flushed.index, flushed.term)
+    }
+
     /// Bytes this replica takes, roughly: tables in memory and its part of the engine.
     #[must_use]
     pub fn approximate_bytes(&self) -> u64 {

@@ -98,7 +98,7 @@ async fn a_sender_writes_until_the_connection_is_full_and_the_rest_follows_in_or
     let writer = SharedStream::new(Stream::plain(writer, address));
     let outbox = Outbox::new(usize::MAX, &Arc::default());
     outbox.set_up(true);
-    outbox.return_wire(Wire::new(writer, PROTOCOL_VERSION, Link::Fast));
+    outbox.return_wire(Wire::new(writer, PROTOCOL_VERSION, Link::Fast).into());
     let (mut cx, mut out) = (Context::from_waker(Waker::noop()), Vec::new());
     let (mut expected, mut rounds) = (Vec::new(), 0);
     let mut send = || {
@@ -198,7 +198,7 @@ async fn requests_let_ready_connections_go_first_and_heartbeats_do_not() {
     outbox.set_up(true);
     let mut cx = Context::from_waker(Waker::noop());
     for (first, batch_len) in [(vec![request(1, 1)], 2), (vec![request(1, 1), heartbeat()], 2), (vec![append(1)], 1)] {
-        outbox.return_wire(Wire::new(writer.clone(), PROTOCOL_VERSION, Link::Fast));
+        outbox.return_wire(Wire::new(writer.clone(), PROTOCOL_VERSION, Link::Fast).into());
         outbox.send(first.into_iter());
         let mut out = Vec::new();
         let mut batch = Box::pin(outbox.next_batch(&mut out));

@@ -10,7 +10,13 @@ use storage::EngineError;
 
 impl<R: Clone> Leader<R> {
     /// Evaluates the blocked commands of touched keys again, until no touched key is left.
+    #[inline(always)]
     pub(super) fn serve_blocked(&mut self, cx: &mut Context<'_, R>) -> Step {
+        let has_keys = self.proposer.blocked.awaited.touched() > 0 || self.transactions.subscriptions().has_freed();
+        if has_keys { self.serve_touched(cx) } else { Ok(()) }
+    }
+
+    fn serve_touched(&mut self, cx: &mut Context<'_, R>) -> Step {
         while let Some((db, key, served)) =
             self.transactions.subscriptions().next_to_serve(&mut self.proposer.blocked.awaited)
         {

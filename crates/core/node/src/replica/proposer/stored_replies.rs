@@ -103,6 +103,14 @@ struct Unwritten {
     emptied: Vec<(Bytes, Bytes)>,
 }
 
+impl Unwritten {
+    #[inline]
+    fn is_empty(&self) -> bool {
+        let Unwritten { batch, highest, waits, has_fence, expired, emptied } = self;
+        batch.len() + waits.len() + expired.len() + emptied.len() == 0 && *highest == 0 && !has_fence
+    }
+}
+
 fn sender(request: &Request, forwarding: &Forwarding) -> Sender {
     Sender { node: request.session.node, incarnation: forwarding.incarnation }
 }
@@ -300,6 +308,9 @@ impl Replies {
     }
 
     fn write(&mut self, sender: Sender, now: Mono, changes: &mut Changes) {
+        if self.unwritten.is_empty() && self.spare.len() <= SPARE_RECORDS_MAX {
+            return;
+        }
         let Unwritten { batch, highest, waits, has_fence, expired, emptied } = std::mem::take(&mut self.unwritten);
         changes.extend(emptied.into_iter().map(|(key, value)| (key, Some(value))));
         changes.extend(expired.into_iter().map(|key| (key, None)));

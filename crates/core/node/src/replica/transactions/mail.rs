@@ -27,7 +27,14 @@ pub struct Outbox(BTreeMap<ShardId, Vec<Message>>);
 
 impl Outbox {
     /// Sends the messages, in one envelope for each shard. `order` is the number of the latest evaluation.
+    #[inline(always)]
     pub fn flush<R>(&mut self, order: u64, cx: &mut Context<'_, R>) {
+        if !self.0.is_empty() {
+            self.send_all(order, cx);
+        }
+    }
+
+    fn send_all<R>(&mut self, order: u64, cx: &mut Context<'_, R>) {
         while let Some((to, messages)) = self.0.pop_first() {
             cx.handle().transactions.count(|counts| counts.messages += messages.len() as u64);
             let mut messages = messages.into_iter().peekable();

@@ -164,7 +164,9 @@ impl<R: Clone> Transactions<R> {
 
     /// Sends the round's messages.
     pub fn flush(&mut self, proposer: &mut Proposer<R>, cx: &mut Context<'_, R>) {
-        self.mail.unwatch_ended(&mut proposer.watches, cx.state.node);
+        if proposer.watches.has_ended() {
+            self.mail.unwatch_ended(&mut proposer.watches, cx.state.node);
+        }
         self.mail.outbox.flush(proposer.evaluations(), cx);
     }
 

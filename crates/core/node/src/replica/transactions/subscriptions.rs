@@ -149,6 +149,12 @@ impl Subscriptions {
         }
     }
 
+    /// Whether a key's turn has ended, and its waiters have yet to be served.
+    #[inline]
+    pub fn has_freed(&self) -> bool {
+        !self.freed.is_empty()
+    }
+
     /// The next key whose waiters are to be served: it was touched, or its turn has ended. Local waiters up to the ticket are left out.
     #[inline]
     pub fn next_to_serve(&mut self, awaited: &mut Awaited) -> Option<(u16, Bytes, u64)> {

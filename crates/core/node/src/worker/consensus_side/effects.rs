@@ -1,63 +1,76 @@
 //! Turns a group's `Ready` into log records, messages and events.
 
-use super::Slot;
+use super::{Slot, Write};
 use crate::io::{ConsensusOutput, StateEvent};
 use crate::worker::log_view::entry_to_log;
 use cluster::PeerMessage;
 use cluster::recovery::LogEnd;
-use consensus::{EntryKind, HardState, MembershipError, MessageKind, Persist, Ready, Role};
-use stdx::{Mono, NodeId, ShardId};
+use consensus::{Entry, EntryKind, HardState, MembershipError, MessageKind, Persist, Ready, Role};
+use std::collections::VecDeque;
+use stdx::Mono;
 use storage::Disk;
-use storage::log::{Record, WriteSet};
+use storage::log::Record;
+
+/// The output of one round, to which each group adds its part.
+pub(super) struct Round<'a> {
+    /// The ticket of the round's write set.
+    pub ticket: u64,
+    /// The number of groups that may add to it.
+    pub shards: usize,
+    pub records: &'a mut Vec<Record>,
+    pub in_flight: &'a mut VecDeque<Write>,
+    pub now: Mono,
+    pub out: &'a mut Vec<ConsensusOutput>,
+}
 
 impl<D: Disk + Clone> Slot<D> {
-    /// Acts on everything in `ready`, and leaves it empty.
-    pub(super) fn take(
-        &mut self,
-        node: NodeId,
-        ready: &mut Ready,
-        set: &mut WriteSet,
-        numbers: &mut Vec<(ShardId, u64)>,
-        now: Mono,
-        out: &mut Vec<ConsensusOutput>,
-    ) {
-        let shard = self.handle.id;
-        for message in ready.messages.drain(..).map(Box::new) {
-            debug_assert_eq!(message.from, node, "a group speaks only for its own node");
-            self.handle.announce(message.commit);
-            out.push(match message.kind {
-                MessageKind::Snapshot => ConsensusOutput::State(StateEvent::SnapshotAnnounced(shard, message)),
-                _ => ConsensusOutput::Send(message.to, PeerMessage::Raft { shard, message }),
-            });
+    /// Acts on everything in `ready`, and leaves it empty. Returns whether the group may have further output.
+    #[inline]
+    pub(super) fn take(&mut self, ready: &mut Ready, round: &mut Round<'_>) -> bool {
+        let (shard, mut may_continue) = (self.handle.id, ready.may_continue);
+        if !ready.messages.is_empty() {
+            for message in ready.messages.drain(..) {
+                debug_assert_eq!(message.from, self.group.id(), "a group speaks only for its own node");
+                self.handle.announce(message.commit);
+                round.out.push(match message.kind {
+                    MessageKind::Snapshot => ConsensusOutput::State(StateEvent::SnapshotAnnounced(shard, message)),
+                    _ => ConsensusOutput::Send(message.to, PeerMessage::Raft { shard, message }),
+                });
+            }
         }
         if let Some(persist) = ready.persist.take() {
-            self.persist(persist, set, numbers, now, out);
+            may_continue |= self.persist(persist, round);
         }
         if let Some(last) = ready.committed.last() {
-            self.handed_out = last.index;
-            self.active_at = now;
+            (self.handed_out, self.active_at) = (last.index, round.now);
             for entry in ready.committed.iter().filter(|e| e.kind == EntryKind::Membership) {
-                match self.group.apply_membership(entry) {
-                    Ok(membership) => {
-                        out.push(ConsensusOutput::State(StateEvent::MembershipChanged(
-                            shard,
-                            entry.index,
-                            membership.into(),
-                        )));
-                    }
-                    // The state already comes from the snapshot, with its membership, and skips this entry.
-                    Err(MembershipError::Superseded) => {}
-                    Err(error) => self.damage = Some(format!("entry {}: {error}", entry.index)),
-                }
+                self.apply_membership(entry, round.out);
+                may_continue = true;
             }
-            out.push(ConsensusOutput::State(StateEvent::Committed(shard, std::mem::take(&mut ready.committed))));
+            round.out.push(ConsensusOutput::State(StateEvent::Committed(shard, std::mem::take(&mut ready.committed))));
             self.skip_committed();
+            may_continue |= self.group.is_quarantined();
         }
         if ready.barriers.len() + ready.barriers_lost.len() + ready.rejoined.len() + ready.snapshot_wanted.len() > 0 {
-            self.take_barriers_and_snapshots(ready, out);
+            self.take_barriers_and_snapshots(ready, round.out);
+        }
+        may_continue
+    }
+
+    #[cold]
+    fn apply_membership(&mut self, entry: &Entry, out: &mut Vec<ConsensusOutput>) {
+        match self.group.apply_membership(entry) {
+            Ok(membership) => {
+                let event = StateEvent::MembershipChanged(self.handle.id, entry.index, membership.into());
+                out.push(ConsensusOutput::State(event));
+            }
+            // The state already comes from the snapshot, with its membership, and skips this entry.
+            Err(MembershipError::Superseded) => {}
+            Err(error) => self.damage = Some(format!("entry {}: {error}", entry.index)),
         }
     }
 
+    #[inline(never)]
     fn take_barriers_and_snapshots(&mut self, ready: &mut Ready, out: &mut Vec<ConsensusOutput>) {
         let shard = self.handle.id;
         for (barrier, index) in ready.barriers.drain(..) {
@@ -83,58 +96,56 @@ impl<D: Disk + Clone> Slot<D> {
 
     /// Turns Raft's unstable state into log records. A bare advance of the commit index is written with the next
     /// entries: it can be learned again, and an fsync of its own would double the cost of every write.
-    fn persist(
-        &mut self,
-        persist: Persist,
-        set: &mut WriteSet,
-        numbers: &mut Vec<(ShardId, u64)>,
-        now: Mono,
-        out: &mut Vec<ConsensusOutput>,
-    ) {
-        let shard = self.handle.id;
-        let records_before = set.records.len();
+    /// Returns whether there was nothing to write, so that the group was told at once.
+    #[inline]
+    fn persist(&mut self, persist: Persist, round: &mut Round<'_>) -> bool {
+        let (shard, records) = (self.handle.id, &mut *round.records);
+        if records.capacity() == 0 {
+            *records = Vec::with_capacity(2 * round.shards);
+        }
+        let records_before = records.len();
         let bytes: u64 = persist.entries.iter().map(|e| e.data.len() as u64).sum();
         if let Some(meta) = persist.install {
             self.start = meta.index;
             self.applied = self.applied.max(meta.index);
             self.handed_out = self.handed_out.max(meta.index);
-            set.records.push(Record::Start { shard, index: meta.index, term: meta.term });
-            out.push(ConsensusOutput::State(StateEvent::SnapshotAccepted(shard, meta.into())));
+            records.push(Record::Start { shard, index: meta.index, term: meta.term });
+            round.out.push(ConsensusOutput::State(StateEvent::SnapshotAccepted(shard, meta)));
         }
         self.hard_state = persist.hard_state.unwrap_or(self.hard_state);
         let voted = (self.hard_state.term, self.hard_state.vote) != (self.written.term, self.written.vote);
         if voted || (!persist.entries.is_empty() && self.hard_state != self.written) {
             self.written = self.hard_state;
             let HardState { term, vote, commit } = self.hard_state;
-            set.records
-                .push(Record::HardState { shard, state: storage::log::HardState { term, vote: vote.0, commit } });
+            records.push(Record::HardState { shard, state: storage::log::HardState { term, vote: vote.0, commit } });
         }
         if !persist.entries.is_empty() {
             let entries = persist.entries.into_iter().map(entry_to_log).collect();
-            set.records.push(Record::Entries { shard, entries });
+            records.push(Record::Entries { shard, entries });
         }
-        let nothing = set.records.len() == records_before;
+        let nothing = records.len() == records_before;
         self.unwritten += bytes;
         self.persisting.push_back((persist.number, nothing, bytes));
         if nothing {
-            self.release(now);
+            self.release(round.now);
         } else {
-            numbers.push((shard, persist.number));
+            round.in_flight.push_back(Write { ticket: round.ticket, shard, number: persist.number });
         }
+        nothing
     }
 
     pub(super) fn mark_durable(&mut self, number: u64, now: Mono) {
-        if let Some(entry) = self.persisting.iter_mut().find(|(n, ..)| *n == number) {
-            entry.1 = true;
-        }
+        // The log completes writes in order, and all before this one have been released.
+        let (first, is_durable, _) = self.persisting.front_mut().expect("a write in flight is pending");
+        assert_eq!(*first, number, "writes become durable in order");
+        *is_durable = true;
         self.release(now);
     }
 
     /// Reports the longest durable prefix of the pending writes to the group.
     fn release(&mut self, now: Mono) {
         let mut last = None;
-        while let Some((number, true, bytes)) = self.persisting.front().copied() {
-            self.persisting.pop_front();
+        while let Some((number, _, bytes)) = self.persisting.pop_front_if(|(_, is_durable, _)| *is_durable) {
             self.unwritten -= bytes;
             last = Some(number);
         }
@@ -145,14 +156,17 @@ impl<D: Disk + Clone> Slot<D> {
     }
 
     /// Makes role, lease and progress visible to connections and to the state side.
+    #[inline]
     pub(super) fn publish(&mut self, now: Mono, out: &mut Vec<ConsensusOutput>) {
         let misses_leader = self.group.misses_leader();
         self.handle.set_misses_leader(misses_leader);
         let mut role = (self.group.role(), self.group.term(), self.group.leader().filter(|_| !misses_leader));
-        let (mut lease, mut majority) = (self.group.lease_until(), self.group.majority_until());
-        if self.group.is_quarantined() && role.0 == Role::Leader {
+        let (mut lease, mut majority) = (None, None);
+        if role.0 == Role::Leader && self.group.is_quarantined() {
             // A quarantined leader only replicates its log.
-            (role, lease, majority) = ((Role::Follower, role.1, None), None, None);
+            role = (Role::Follower, role.1, None);
+        } else if role.0 == Role::Leader {
+            (lease, majority) = (self.group.lease_until(), self.group.majority_until());
         }
         // The lease is published first: no read may use the lease of a term that has ended.
         if self.group.has_lease_reads() {

@@ -1,6 +1,6 @@
 //! Checks the invariants of the consensus side.
 
-use super::{ConsensusSide, Slot};
+use super::{ConsensusSide, Slot, Write};
 use stdx::ShardId;
 use storage::Disk;
 
@@ -10,16 +10,15 @@ impl<D: Disk + Clone> ConsensusSide<D> {
     /// # Panics
     /// When an invariant is violated.
     pub fn check_invariants(&self) {
-        let tickets = self.in_flight.iter().map(|(ticket, _)| *ticket).chain([self.next_ticket]);
-        assert!(tickets.is_sorted_by(|a, b| a < b), "the tickets of write sets rise");
-        let writes = || self.in_flight.iter().flat_map(|(_, numbers)| numbers);
-        for (shard, _) in writes() {
+        assert!(self.in_flight.iter().is_sorted_by_key(|write| write.ticket), "the tickets of write sets rise");
+        for Write { ticket, shard, .. } in &self.in_flight {
+            assert!(*ticket < self.next_ticket, "{shard}: a write in flight belongs to a write set that was emitted");
             assert!(self.slots.contains_key(shard), "{shard}: a write in flight belongs to a running group");
         }
         for (shard, slot) in &self.slots {
             slot.check_invariants(*shard);
             for (number, ..) in slot.persisting.iter().filter(|(_, is_durable, _)| !is_durable) {
-                let is_in_flight = writes().any(|write| *write == (*shard, *number));
+                let is_in_flight = self.in_flight.iter().any(|write| (write.shard, write.number) == (*shard, *number));
                 assert!(is_in_flight, "{shard}: write {number} is not durable, so it must be in flight");
             }
         }

@@ -10,15 +10,14 @@ use storage::Disk;
 const UNWRITTEN_BYTES_MAX: u64 = 64 << 20;
 
 impl<D: Disk + Clone> ConsensusSide<D> {
-    pub(super) fn raft(&mut self, shard: ShardId, message: Message, now: Mono, out: &mut Vec<ConsensusOutput>) {
-        let Some(slot) = self.slots.get(&shard) else { return };
-        if slot.is_late_heartbeat_response(&message) || self.is_replay_too_long(slot, &message) {
-            return;
-        }
-        if self.ineligible.contains(&message.from) && slot.is_needless_campaign(&message) {
-            return;
-        }
+    pub(super) fn raft(&mut self, shard: ShardId, message: Box<Message>, now: Mono, out: &mut Vec<ConsensusOutput>) {
         let Some(slot) = self.slots.get_mut(&shard) else { return };
+        if slot.is_late_heartbeat_response(&message)
+            || slot.is_replay_too_long(&message, &self.log, self.config.log_bytes_kept)
+            || (slot.is_needless_campaign(&message) && self.ineligible.contains(&message.from))
+        {
+            return;
+        }
         slot.wake(now);
         self.touched.insert(shard);
         // Heartbeats are no activity: they must not keep a group awake.

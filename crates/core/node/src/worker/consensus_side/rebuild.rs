@@ -58,9 +58,7 @@ impl<D: Disk + Clone> ConsensusSide<D> {
             out.push(ConsensusOutput::State(StateEvent::BarrierFailed { shard, token }));
         }
         // Writes in flight belong to the old group.
-        for (_, numbers) in &mut self.in_flight {
-            numbers.retain(|(s, _)| *s != shard);
-        }
+        self.in_flight.retain(|write| write.shard != shard);
         Some(*old)
     }
 

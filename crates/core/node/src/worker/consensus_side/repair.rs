@@ -6,6 +6,7 @@ use crate::io::{ConsensusOutput, StateEvent};
 use consensus::{Message, MessageKind};
 use stdx::{Mono, ShardId};
 use storage::Disk;
+use storage::log::LogReader;
 
 impl<D: Disk + Clone> ConsensusSide<D> {
     pub(super) fn quarantine(&mut self, shard: ShardId, now: Mono) {
@@ -21,7 +22,7 @@ impl<D: Disk + Clone> ConsensusSide<D> {
     pub(super) fn repair_requested(
         &mut self,
         shard: ShardId,
-        request: Message,
+        request: Box<Message>,
         now: Mono,
         out: &mut Vec<ConsensusOutput>,
     ) {
@@ -44,16 +45,14 @@ impl<D: Disk + Clone> ConsensusSide<D> {
             None => self.rebuild(shard, format!("its log cannot be read after entry {index}"), now, out),
         }
     }
-
-    /// Whether a quarantined replica must drop a message's entries. It cannot truncate its log, so this bounds both log and replay.
-    pub(super) fn is_replay_too_long(&self, slot: &Slot<D>, message: &Message) -> bool {
-        slot.group.is_quarantined()
-            && message.entries.iter().any(fills_tables)
-            && self.log.bytes(slot.handle.id) > self.config.log_bytes_kept
-    }
 }
 
 impl<D: Disk + Clone> Slot<D> {
+    /// Whether a quarantined replica must drop a message's entries. It cannot truncate its log, so this bounds both log and replay.
+    pub(super) fn is_replay_too_long(&self, message: &Message, log: &LogReader<D>, bytes_max: u64) -> bool {
+        self.group.is_quarantined() && message.entries.iter().any(fills_tables) && log.bytes(self.handle.id) > bytes_max
+    }
+
     /// Reports a quarantined replica's committed entries to Raft as applied. The log retains them, because they are not flushed.
     pub(super) fn skip_committed(&mut self) {
         if self.group.is_quarantined() && self.handed_out > self.applied {

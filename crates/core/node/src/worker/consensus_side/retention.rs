@@ -11,7 +11,7 @@
 use super::{ConsensusSide, Slot};
 use consensus::Role;
 use std::time::Duration;
-use stdx::Mono;
+use stdx::{Mono, ShardId};
 use storage::Disk;
 use storage::log::{LogReader, Record};
 
@@ -19,7 +19,7 @@ use storage::log::{LogReader, Record};
 const TRUNCATE_ENTRIES_MIN: u64 = 256;
 
 /// The limits on retained entries during one round.
-pub(super) struct Retention {
+struct Retention {
     /// Each shard's share of `worker_bytes`.
     shard_bytes: u64,
     /// The limit of a shard whose followers catch up after a snapshot.
@@ -31,7 +31,16 @@ pub(super) struct Retention {
 }
 
 impl<D: Disk + Clone> ConsensusSide<D> {
-    pub(super) fn retention(&self) -> Retention {
+    /// Truncates a shard's log as far as it may be. Returns whether the log could not be read.
+    #[inline(never)]
+    pub(super) fn truncate_log(&mut self, shard: ShardId, records: &mut Vec<Record>, now: Mono) -> bool {
+        let limits = self.retention();
+        let Some(slot) = self.slots.get_mut(&shard) else { return false };
+        records.extend(slot.truncate_log(&self.log, &limits, now));
+        slot.group.fault().is_some()
+    }
+
+    fn retention(&self) -> Retention {
         Retention {
             shard_bytes: self.log_bytes_kept() / self.slots.len().max(1) as u64,
             catch_up_bytes: self.log_bytes_catch_up,
@@ -43,12 +52,15 @@ impl<D: Disk + Clone> ConsensusSide<D> {
 }
 
 impl<D: Disk + Clone> Slot<D> {
+    /// Whether the log has entries that are applied and flushed.
+    #[inline]
+    pub(super) fn may_truncate(&self) -> bool {
+        self.flushed.0.min(self.applied) > self.start
+    }
+
     /// Truncates the flushed entries that nothing holds, and returns the log record for that.
-    pub(super) fn truncate_log(&mut self, log: &LogReader<D>, limits: &Retention, now: Mono) -> Option<Record> {
+    fn truncate_log(&mut self, log: &LogReader<D>, limits: &Retention, now: Mono) -> Option<Record> {
         let flushed = self.flushed.0.min(self.applied);
-        if flushed <= self.start {
-            return None;
-        }
         let bytes = log.bytes(self.handle.id);
         let within_share = bytes <= limits.shard_bytes;
         let is_urgent = !within_share || limits.disk_full || self.start < self.purge_mark;
