@@ -38,10 +38,10 @@ struct Pin {
 /// Each is less than one above its count, so that a further allocation fails the test. A lone SET has three to spare on each node: it pays for
 /// a whole log entry, whose count depends on how the threads interleave.
 const PINS: [Pin; 4] = [
-    Pin { nodes: 1, pipeline: 1, set: 22.0, get: 2.5 },
-    Pin { nodes: 3, pipeline: 1, set: 60.0, get: 2.5 },
-    Pin { nodes: 1, pipeline: 64, set: 5.4, get: 3.0 },
-    Pin { nodes: 3, pipeline: 64, set: 6.0, get: 3.0 },
+    Pin { nodes: 1, pipeline: 1, set: 18.0, get: 2.5 },
+    Pin { nodes: 3, pipeline: 1, set: 46.0, get: 2.5 },
+    Pin { nodes: 1, pipeline: 64, set: 5.0, get: 3.0 },
+    Pin { nodes: 3, pipeline: 64, set: 5.5, get: 3.0 },
 ];
 
 /// A pipeline of one command with different keys, and its replies.
