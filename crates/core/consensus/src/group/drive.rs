@@ -106,7 +106,7 @@ impl<L: OlderEntries> Group<L> {
     pub fn step(&mut self, message: impl Into<Box<Message>>, now: Mono) -> Result<(), StepError> {
         let mut message = message.into();
         self.clock.observe(now);
-        self.check_log()?;
+        check_log(self.raw.store())?;
         if self.is_joining() && message.kind == MessageKind::Heartbeat {
             // Until it gets `Joining`, the leader relies on the acknowledgements of an earlier incarnation.
             message.commit = message.commit.min(self.last_index());
@@ -190,13 +190,8 @@ impl<L: OlderEntries> Group<L> {
         let from = message.from;
         let Some(message) = message_to_raft(message) else { return Ok(()) };
         let outcome = self.run(|raw| raw.step(message));
-        self.check_log()?;
+        check_log(self.raw.store())?;
         outcome.map_err(|_| StepError::UnknownPeer(from))
-    }
-
-    #[inline]
-    fn check_log(&self) -> Result<(), StepError> {
-        self.fault().map_or(Ok(()), |fault| Err(StepError::LogFault(fault)))
     }
 
     /// Whether raft-rs must not see a message.
@@ -349,4 +344,9 @@ fn guard_asked(message: &Message) -> Duration {
 /// Shrinks the cache by entries that are durable and applied.
 fn trim<L: OlderEntries>(log: &mut RaftLog<Log<L>>) {
     log.store.trim(log.applied.min(log.persisted), RECENT_BYTES);
+}
+
+#[inline]
+fn check_log<L: OlderEntries>(log: &Log<L>) -> Result<(), StepError> {
+    log.fault().map_or(Ok(()), |fault| Err(StepError::LogFault(fault)))
 }

@@ -1,16 +1,17 @@
 //! The leader's operations: proposals, membership changes, read barriers, snapshots and leadership transfer.
 
 use super::Group;
+use super::changes::{try_change, unsynced_voter};
 use crate::barrier::Barrier;
 use crate::error::{MembershipError, ProposeError};
-use crate::log::OlderEntries;
+use crate::log::{Log, OlderEntries};
 use crate::membership::{ChangeKind, MembershipChange, majority};
 use crate::message::{Entry, EntryKind, Membership, SnapshotMeta};
 use crate::ready::Position;
 use crate::steady;
 use bytes::Bytes;
-use raft::eraftpb::{self, ConfChangeV2, MessageType};
-use raft::{Changer, SnapshotStatus};
+use raft::eraftpb::{self, MessageType};
+use raft::{Raft, SnapshotStatus};
 use stdx::{Mono, NodeId};
 
 /// A voter that missed this many heartbeats does not count as live for a membership change.
@@ -64,10 +65,10 @@ impl<L: OlderEntries> Group<L> {
         if MembershipChange::decode(change.encode()).as_ref() != Ok(&change) {
             return Err(MembershipError::Invalid("too many changes, none, or node 0".into()));
         }
-        if let Some(node) = self.unsynced_voter(&change) {
+        if let Some(node) = unsynced_voter(self.raw.raft.prs(), &self.membership, &change) {
             return Err(MembershipError::Invalid(format!("{node} must follow as a learner before it may vote")));
         }
-        self.try_change(&change.to_raft()).map_err(|e| MembershipError::Invalid(e.to_string()))?;
+        try_change(self.raw.raft.prs(), &change.to_raft()).map_err(|e| MembershipError::Invalid(e.to_string()))?;
         self.wake(self.clock.now);
         if !self.has_live_quorums(&change) {
             return Err(MembershipError::NoMajority);
@@ -76,14 +77,6 @@ impl<L: OlderEntries> Group<L> {
         // raft-rs does this for proposals whose protobuf it parsed.
         self.raw.raft.pending_conf_index = position.index;
         Ok(position)
-    }
-
-    /// A node that the change would make a voter before it has acknowledged an entry. It would enlarge the quorum without helping
-    /// to reach it.
-    fn unsynced_voter(&self, change: &MembershipChange) -> Option<NodeId> {
-        let cluster_version_max = |id: NodeId| self.raw.raft.prs().get(id.0).is_some_and(|p| p.matched > 0);
-        let mut votes = change.changes.iter().filter(|(kind, _)| *kind == ChangeKind::Voter);
-        votes.find(|(_, id)| !self.membership.is_voter(*id) && !cluster_version_max(*id)).map(|(_, id)| *id)
     }
 
     /// Whether a majority of the current voters and of the resulting voters responded recently. The change needs the first to
@@ -103,19 +96,6 @@ impl<L: OlderEntries> Group<L> {
             voters.extend((*kind == ChangeKind::Voter).then_some(*id));
         }
         backed(&self.membership.voters) && backed(&voters)
-    }
-
-    /// Whether the change can be applied to the membership in force.
-    fn try_change(&self, change: &ConfChangeV2) -> raft::Result<()> {
-        let mut changer = Changer::new(self.raw.raft.prs());
-        if change.leave_joint() {
-            changer.leave_joint()?;
-        } else if let Some(auto_leave) = change.enter_joint() {
-            changer.enter_joint(auto_leave, &change.changes)?;
-        } else {
-            changer.simple(&change.changes)?;
-        }
-        Ok(())
     }
 
     /// Applies a committed membership entry. Call it for each, in order, before `applied` covers it. Returns the new membership,
@@ -180,28 +160,12 @@ impl<L: OlderEntries> Group<L> {
     pub(super) fn send_appends(&mut self) {
         (self.broadcast, self.commit_sent) = (self.last_index(), self.commit_index());
         for at in 0..self.peers.len() {
-            match steady::send_append(&mut self.raw.raft, self.peers[at]) {
+            let peer = self.peers[at];
+            match steady::send_append(&mut self.raw.raft, peer) {
                 Some(message) => self.outbox.push(message),
-                None => self.catch_up(self.peers[at]),
+                None => self.run(|raw| catch_up(&mut raw.raft, peer)),
             }
         }
-    }
-
-    /// Sends a peer as much of what it lacks as its replication allows.
-    #[inline(never)]
-    fn catch_up(&mut self, peer: NodeId) {
-        let last = self.last_index();
-        self.run(|raw| {
-            let next = |raw: &raft::RawNode<_>| {
-                raw.raft.prs().get(peer.0).filter(|p| !p.is_paused() && p.next_idx <= last).map(|p| p.next_idx)
-            };
-            let mut from = next(raw);
-            while from.is_some() {
-                raw.raft.send_append(peer.0);
-                let then = next(raw);
-                from = if then > from { then } else { None };
-            }
-        });
     }
 
     /// Sends eager followers the commit index once the whole log is committed. Until then, later appends carry it.
@@ -331,5 +295,19 @@ impl<L: OlderEntries> Group<L> {
             return Vec::new();
         }
         wanted.into_iter().filter(|id| self.may_rejoin(*id) && self.snapshots_asked.insert(*id)).collect()
+    }
+}
+
+/// Sends a peer as much of what it lacks as its replication allows.
+#[inline(never)]
+fn catch_up<L: OlderEntries>(raft: &mut Raft<Log<L>>, peer: NodeId) {
+    let last = raft.raft_log.last_index();
+    let next =
+        |raft: &Raft<_>| raft.prs().get(peer.0).filter(|p| !p.is_paused() && p.next_idx <= last).map(|p| p.next_idx);
+    let mut from = next(raft);
+    while from.is_some() {
+        raft.send_append(peer.0);
+        let then = next(raft);
+        from = if then > from { then } else { None };
     }
 }

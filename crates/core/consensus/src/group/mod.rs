@@ -10,6 +10,7 @@
 //! - on a leader, `own_first <= broadcast <= last`, and `matched <= last` for every member;
 //! - only a leader has unconfirmed barriers, snapshot requests, rejoining members or a deadline to resign.
 
+mod changes;
 mod drive;
 mod lead;
 mod leave;

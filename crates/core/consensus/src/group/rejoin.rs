@@ -17,15 +17,16 @@
 //! **With two voters** nothing commits without the joiner, and every quorum that it was part of included the other voter. Only
 //! that voter knows the membership, so it sets `Message::pair`; the joiner then votes for it and responds to it.
 
-use super::{Group, SCAN_BYTES};
+use super::Group;
+use super::changes::membership_may_change;
 use crate::config::Config;
 use crate::log::OlderEntries;
 use crate::membership::majority;
 use crate::message::{EntryKind, Message, MessageKind};
 use crate::ready::Position;
 use bytes::Bytes;
-use raft::eraftpb::EntryType;
-use raft::{GetEntriesContext, ProgressState};
+use raft::{ProgressState, ProgressTracker};
+use std::collections::BTreeMap;
 use stdx::{Mono, NodeId, Rng};
 
 /// The state of a replica that waits for its first snapshot.
@@ -55,6 +56,21 @@ pub(super) struct Rejoined {
     committed: u64,
     /// The index of the empty entry appended at that time.
     mark: u64,
+}
+
+/// Clears the incarnations of removed members: raft-rs resets their progress if they are added again, so their `Joining` must
+/// be handled again. `since` is kept, because responses of an earlier incarnation may still be in flight.
+pub(super) fn clear_removed_incarnations(members: &mut BTreeMap<NodeId, Rejoined>, progress: &ProgressTracker) {
+    for (id, rejoined) in members {
+        if progress.get(id.0).is_none() {
+            rejoined.incarnation = Bytes::new();
+        }
+    }
+}
+
+/// The incarnation that a snapshot for `id` is addressed to.
+pub(super) fn incarnation_of(members: &BTreeMap<NodeId, Rejoined>, id: NodeId) -> Bytes {
+    members.get(&id).map_or_else(Bytes::new, |r| r.incarnation.clone())
 }
 
 impl<L: OlderEntries> Group<L> {
@@ -161,32 +177,7 @@ impl<L: OlderEntries> Group<L> {
     pub(super) fn is_pair_with(&self, other: NodeId) -> bool {
         let members = &self.membership;
         let pair = |half: &[NodeId]| half.len() == 2 && half.contains(&other) && half.contains(&self.config.id);
-        (pair(&members.voters) || pair(&members.voters_outgoing)) && !self.membership_may_change()
-    }
-
-    /// Whether an entry that is not applied here changes the membership, or cannot be read.
-    fn membership_may_change(&self) -> bool {
-        let log = &self.raw.raft.raft_log;
-        let (mut next, last) = (log.applied + 1, log.last_index());
-        while next <= last {
-            let entries = log.slice(next, last + 1, SCAN_BYTES, GetEntriesContext::empty(false)).unwrap_or_default();
-            let Some(end) = entries.last() else { return true };
-            if entries.iter().any(|entry| entry.get_entry_type() != EntryType::EntryNormal) {
-                return true;
-            }
-            next = end.index + 1;
-        }
-        false
-    }
-
-    /// Clears the incarnations of removed members: raft-rs resets their progress if they are added again, so their `Joining` must
-    /// be handled again. `since` is kept, because responses of an earlier incarnation may still be in flight.
-    pub(super) fn clear_removed_incarnations(&mut self) {
-        for (id, rejoined) in &mut self.rejoined {
-            if self.raw.raft.prs().get(id.0).is_none() {
-                rejoined.incarnation = Bytes::new();
-            }
-        }
+        (pair(&members.voters) || pair(&members.voters_outgoing)) && !membership_may_change(&self.raw.raft.raft_log)
     }
 
     /// Whether a response comes from an earlier incarnation of a rejoined member. A response of a later term is exempt: it
@@ -235,11 +226,6 @@ impl<L: OlderEntries> Group<L> {
         let has_mark = |v: &&NodeId| self.raw.raft.prs().get(v.0).is_some_and(|p| p.matched >= rejoined.mark);
         let marked = |half: &[NodeId]| others(half).iter().filter(has_mark).count() >= majority(half);
         index >= rejoined.mark && halves.iter().all(|half| half.is_empty() || marked(half))
-    }
-
-    /// The incarnation that a snapshot for `id` is addressed to.
-    pub(super) fn incarnation_of(&self, id: NodeId) -> Bytes {
-        self.rejoined.get(&id).map_or_else(Bytes::new, |r| r.incarnation.clone())
     }
 
     /// Makes raft-rs send the offered snapshot, or request one. It skips inactive members, and a joiner does not respond.

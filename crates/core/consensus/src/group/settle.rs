@@ -1,5 +1,6 @@
 //! Bookkeeping after each call into raft-rs, and the checks of the invariants.
 
+use super::rejoin::{clear_removed_incarnations, incarnation_of};
 use super::{Group, Role};
 use crate::convert::message_from_raft;
 use crate::log::{Log, OlderEntries};
@@ -68,7 +69,7 @@ impl<L: OlderEntries> Group<L> {
                 continue;
             };
             if message.kind == MessageKind::Snapshot {
-                message.context = self.incarnation_of(message.to);
+                message.context = incarnation_of(&self.rejoined, message.to);
                 self.raw.mut_store().withdraw(message.to);
                 self.snapshots_asked.remove(&message.to);
             }
@@ -94,7 +95,7 @@ impl<L: OlderEntries> Group<L> {
         self.membership = Membership::from_raft(&self.raw.raft.prs().conf().to_conf_state());
         self.peers = self.membership.members_except(self.config.id);
         self.lease.recount(&self.membership);
-        self.clear_removed_incarnations();
+        clear_removed_incarnations(&mut self.rejoined, self.raw.raft.prs());
     }
 
     /// Checks the group's invariants, including those that walk its peers, barriers and held messages. For the simulator and
