@@ -387,6 +387,8 @@ impl World {
             Event::Client(client) => self.client(client),
             Event::GiveUp(client, number) => self.give_up(client, number),
             Event::Start(id) => self.start(id),
+            // The peer was destroyed during the dial, and no later event would take the link down.
+            Event::Link(_, peer, true) if !self.nodes.contains_key(&peer) => {}
             Event::Link(id, peer, up) => self.with(id, None, |node, now, _, out| node.link(peer, up, now, out)),
             Event::Meet(id, peer) => self.meet(id, peer),
             Event::Resume(id) => self.resume(id),
