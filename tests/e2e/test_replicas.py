@@ -31,6 +31,10 @@ def single():
         assert nodes.dead() == {}
 
 
+def ended_streams(system):
+    return "\n".join(line for line in system.log(0).splitlines() if "replica-lost" in line)
+
+
 def test_replicas_follow_through_leader_kills_and_resizes(system, tmp_path):
     node, workload = system.nodes[0], Workload(5)
     master = connect(node)
@@ -67,9 +71,26 @@ def test_replicas_follow_through_leader_kills_and_resizes(system, tmp_path):
             master.copy(f"list:of-{shards}", "list:huge")
         for replica in replicas:
             replica.assert_equal(master)
-            assert replica.snapshots() == 1, system.log(0)[-3000:]
+            assert replica.snapshots() == 1, ended_streams(system)
         assert {entry["port"] for entry in external_replicas(master)} == {replica.port for replica in replicas}
         assert master.wait(3, 100) == 2
+
+
+def test_a_lagging_replica_reads_the_logs_of_shards_that_were_merged_meanwhile(system, tmp_path):
+    master = connect(system.nodes[0])
+    resize(system, 2)
+    with following("valkey-9.1", system.nodes[0].redis, tmp_path) as replica:
+        proc.wait_for("the replica to follow", replica.is_up)
+        replica.process.send_signal(signal.SIGSTOP)
+        # More than the stream's node buffers, so that the rest waits in the shards' logs.
+        for number in range(140):
+            master.set(f"key:{number % 10}", bytes([number]) * 500_000)
+        for shards in (4, 1):
+            resize(system, shards)
+            master.mset({f"at:{shards}:{number}": number for number in range(20)})
+        replica.process.send_signal(signal.SIGCONT)
+        replica.assert_equal(master)
+        assert replica.snapshots() == 1, ended_streams(system)
 
 
 def test_a_replica_resumes_after_a_break_and_reports_when_it_has_caught_up(single, tmp_path):

@@ -65,7 +65,7 @@ pub use extent::Extent;
 pub use io::{ConsensusInput, ConsensusOutput, StateEvent, StateInput, StateOutput, Task};
 pub use liveness::{Health, Liveness, LivenessOutput, LogTimes};
 pub use local::Local;
-pub use log_holds::LogHolds;
+pub use log_holds::{LogHolds, MERGED_LOG_KEPT};
 pub use memory::{LARGE_BYTES, MemoryBudget, Reservation, WRITE_COPIES};
 pub use milestone::{Milestone, Stamper};
 pub use prefetch::{prefetch_commands, prefetch_tasks};

@@ -3,7 +3,12 @@
 use cluster::{ClusterMap, NamespaceId};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
+use std::sync::OnceLock;
+use std::time::Duration;
 use stdx::Mono;
+
+/// The longest time for which streams keep the log of a merged shard.
+pub const MERGED_LOG_KEPT: Duration = Duration::from_secs(60);
 
 /// The last entry that each reader has.
 #[derive(Debug, Default)]
@@ -12,6 +17,7 @@ pub struct LogHolds {
     archived: Mutex<BTreeMap<u32, u64>>,
     /// By stream, each with the end of its lease.
     streamed: Mutex<BTreeMap<u64, (u64, Mono)>>,
+    end: OnceLock<u64>,
 }
 
 impl LogHolds {
@@ -35,6 +41,17 @@ impl LogHolds {
         let hold = holds.entry(reader).or_insert((0, until));
         *hold = (index.map_or(hold.0, |index| index.max(hold.0)), until);
         hold.0
+    }
+
+    /// Notes that the replica is removed, and that its log stays, with the committed entries up to `end`.
+    pub(crate) fn close(&self, end: u64) {
+        self.end.set(end).expect("a replica is removed once");
+    }
+
+    /// The last committed entry of a log that outlives its replica.
+    #[must_use]
+    pub fn end(&self) -> Option<u64> {
+        self.end.get().copied()
     }
 
     /// The entry after which some stream needs the log.

@@ -57,7 +57,7 @@ pub struct ShardHandle {
     /// Shared in the same way.
     leader_history: Arc<LeaderHistory>,
     /// What backups and replication streams need of the local replica's log.
-    pub log_holds: LogHolds,
+    pub log_holds: Arc<LogHolds>,
     /// The time by which its keys expire.
     pub time: ShardTime,
     /// The latest requested consistency check that the local replica has seen.
@@ -166,7 +166,7 @@ impl ShardHandle {
             uses: Uses::default(),
             safe_time: SafeTime::default(),
             known_long: Arc::default(),
-            log_holds: LogHolds::default(),
+            log_holds: Arc::default(),
             awake_until: AtomicU64::new(0),
             script_until: AtomicU64::new(0),
             messages: RecentMessages::default(),

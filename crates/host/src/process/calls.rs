@@ -134,7 +134,7 @@ impl Calls {
         }));
     }
 
-    /// Calls one node, which may be this one. `None` if it becomes unreachable, or does not answer within `limit`.
+    /// Calls one node, which may be this one. `None` if it has no link, becomes unreachable, or does not answer within `limit`.
     pub async fn call_node<C: Call>(
         &self,
         to: NodeId,

@@ -151,7 +151,12 @@ impl Node {
         self.replicas.quarantined.lock().remove(&shard);
         self.replicas.record_comparison(shard, None);
         self.replicas.arriving.lock().remove(&shard);
-        let table = without(&self.shared.table(), shard, clock::now());
+        let before = self.shared.table();
+        if let Some(handle) = before.shards.get(&shard) {
+            self.replicas.keep_merged_log(shard, &handle.log_holds);
+        }
+        let table = without(&before, shard, clock::now());
+        drop(before);
         let map = table.map.clone();
         self.shared.replace(table);
         match self.store.remove_replica(shard) {

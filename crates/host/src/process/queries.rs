@@ -140,11 +140,15 @@ impl Calls {
         asked
     }
 
-    /// Asks one other node. `None` if it becomes unreachable, or does not answer within `limit`.
+    /// Asks one other node. `None` if it has no link, becomes unreachable, or does not answer within `limit`.
     pub(super) async fn ask_peer(&self, peer: NodeId, query: Query, limit: Duration) -> Option<Reply> {
         let (id, (sender, answer)) = (self.draw_id(), oneshot::channel());
         self.waiting.lock().insert((peer, id), sender);
         let mut asked = Asked { calls: self, id, answers: vec![(peer, answer)] };
+        // A link that breaks after this check ends the wait.
+        if !self.peers.is_up(peer) {
+            return None;
+        }
         self.peers.send(peer, PeerMessage::Clients(ClientMessage::Query { id, query }));
         timeout_at(Instant::now() + limit, &mut asked.answers[0].1).await.ok()?.ok()
     }

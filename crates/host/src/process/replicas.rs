@@ -4,12 +4,12 @@ use super::membership::Membership;
 use crate::clock;
 use crate::datadir::SharedDisk;
 use cluster::{Feature, NamespaceId};
-use node::Shared;
+use node::{LogHolds, Shared};
 use parking_lot::Mutex;
 use protocol::peer::DirectoryStatus;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 use stdx::{Mono, ShardId};
 use storage::log::LogReader;
@@ -24,6 +24,8 @@ pub struct Replicas {
     store: Store,
     /// The log of each worker. A gateway has none.
     pub logs: OnceLock<Vec<LogReader<SharedDisk>>>,
+    /// The logs that outlive their replica. Their worker decides for how long.
+    merged_logs: Mutex<BTreeMap<ShardId, Weak<LogHolds>>>,
     /// Asks the flush thread to write all applied state to the engine.
     pub wants_flush: AtomicBool,
     /// The differences that the last consistency check found, by shard.
@@ -48,6 +50,7 @@ impl Replicas {
             shared,
             store,
             logs,
+            merged_logs: Mutex::default(),
             wants_flush,
             differences,
             quarantined,
@@ -57,6 +60,21 @@ impl Replicas {
             engine_damage,
             damaged_at,
         }
+    }
+
+    /// Keeps the log of a released replica readable, if its worker has kept it.
+    pub(super) fn keep_merged_log(&self, shard: ShardId, holds: &Arc<LogHolds>) {
+        let mut logs = self.merged_logs.lock();
+        logs.retain(|_, holds| holds.strong_count() > 0);
+        if holds.end().is_some() {
+            logs.insert(shard, Arc::downgrade(holds));
+        }
+    }
+
+    /// The holds on the log of a merged shard, while streams keep it.
+    #[must_use]
+    pub fn merged_log(&self, shard: ShardId) -> Option<Arc<LogHolds>> {
+        self.merged_logs.lock().get(&shard)?.upgrade()
     }
 
     /// The data-directory status that this node reports in handshakes.

@@ -15,6 +15,7 @@ mod invariants;
 mod lag;
 mod leadership;
 mod members;
+mod merged_logs;
 mod messages;
 mod proposals;
 mod rebuild;
@@ -36,6 +37,7 @@ use archive_lag::ArchiveLag;
 use catch_up::CatchUp;
 use consensus::{Barrier, Config, Group, HardState, MessageKind, Ready, Restored, Role};
 use effects::Round;
+use merged_logs::MergedLog;
 use proposals::Proposals;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -140,6 +142,7 @@ pub struct ConsensusSide<D: Disk> {
     /// For the next write set: the first records of logs that start anew, and the shards whose log is removed.
     begun: BTreeMap<ShardId, Vec<Record>>,
     removed: BTreeSet<ShardId>,
+    merged_logs: BTreeMap<ShardId, MergedLog>,
     /// For groups that are started anew.
     rng: Rng,
     disk_full: bool,
@@ -184,6 +187,7 @@ impl<D: Disk + Clone> ConsensusSide<D> {
             next_ticket: 1,
             begun: BTreeMap::new(),
             removed: BTreeSet::new(),
+            merged_logs: BTreeMap::new(),
             rng: rng.fork(),
             disk_full: false,
             space: Space::AMPLE,
@@ -290,7 +294,7 @@ impl<D: Disk + Clone> ConsensusSide<D> {
             ConsensusInput::Repaired(shard, index) => self.repaired(shard, index, now, out),
             ConsensusInput::Host(boot) => self.host(*boot, now, out),
             ConsensusInput::Place(shard, placement) => self.place(shard, placement, now),
-            ConsensusInput::Abandon(shard) => self.remove_replica(shard, now, out),
+            ConsensusInput::Abandon(shard) => self.abandon(shard, now, out),
             ConsensusInput::ForceSoleVoter(shard) => self.with(shard, now, |slot| slot.group.force_sole_voter(now)),
             ConsensusInput::Eligibility(node, eligibility) => self.eligibility(node, eligibility, now),
             ConsensusInput::Truncate(shard, mark) => self.truncate(shard, mark),
@@ -404,6 +408,8 @@ impl<D: Disk + Clone> ConsensusSide<D> {
         if let Some(slot) = self.slots.get_mut(&shard) {
             slot.purge_mark = mark;
             self.touched.insert(shard);
+        } else if self.merged_logs.remove(&shard).is_some() {
+            self.removed.insert(shard);
         }
     }
 

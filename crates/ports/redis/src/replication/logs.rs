@@ -4,7 +4,7 @@ use bytes::Bytes;
 use cluster::Query;
 use command::Reply;
 use host::{Call, Node, clock, tasks};
-use node::LocalReplicas;
+use node::{LocalReplicas, LogHolds, ShardHandle, worker_of};
 use state::replication::is_translated;
 use std::sync::Arc;
 use std::time::Duration;
@@ -99,26 +99,68 @@ fn decode_entries(bytes: Bytes) -> Result<Entries, DecodeError> {
     Ok(Entries { last, is_current, batches })
 }
 
-/// Holds the local replica's log, and reads it once it has applied a later entry.
+/// A shard's log on this node.
+enum LocalLog {
+    Replica(Arc<ShardHandle>),
+    /// The shard was merged into its neighbour, and its log ends with this entry.
+    Merged(Arc<LogHolds>, u64),
+}
+
+impl LocalLog {
+    fn find(node: &Node, shard: ShardId) -> Result<LocalLog, Lack> {
+        let table = node.shared.table();
+        if let Some(handle) = table.shards.get(&shard).filter(|_| table.has_intact_replica(shard)) {
+            return Ok(LocalLog::Replica(handle.clone()));
+        }
+        let merged = node.replicas.merged_log(shard).and_then(|holds| Some((holds.end()?, holds)));
+        let lack = if table.map.is_gone(shard) { Lack::Gone } else { Lack::Behind };
+        merged.map(|(end, holds)| LocalLog::Merged(holds, end)).ok_or(lack)
+    }
+
+    fn holds(&self) -> &LogHolds {
+        match self {
+            LocalLog::Replica(handle) => &handle.log_holds,
+            LocalLog::Merged(holds, _) => holds,
+        }
+    }
+
+    /// The last entry that may be read.
+    fn end(&self) -> u64 {
+        match self {
+            LocalLog::Replica(handle) => handle.log_holds.end().unwrap_or_else(|| handle.applied()),
+            LocalLog::Merged(_, end) => *end,
+        }
+    }
+
+    /// An entry before the one that gives a new shard its slots, if the replica has not applied that one.
+    fn before_opening(&self) -> Option<u64> {
+        let LocalLog::Replica(handle) = self else { return None };
+        // The index is read first, because the entry may be applied between the two reads.
+        let applied = handle.applied();
+        handle.awaits_slots().then_some(applied)
+    }
+}
+
+/// Holds the local log, and reads it once it has a later entry.
 pub(super) async fn serve(node: Arc<Node>, request: LogRequest) -> Result<Entries, Lack> {
-    let (table, shard) = (node.shared.table(), request.shard);
-    let handle = table.shards.get(&shard).filter(|_| table.has_intact_replica(shard)).ok_or(Lack::Behind)?;
-    let log = node.replicas.logs.get().and_then(|logs| logs.get(handle.worker)).ok_or(Lack::Behind)?;
-    // The index is read first, so it lies before the entry that gives a new shard its slots.
-    let copied = handle.awaits_slots().then(|| handle.applied());
-    let index = request.after.map(|after| after.index).or(copied);
-    let held = handle.log_holds.renew(request.reader, index, clock::now() + HOLD_LEASE);
+    let shard = request.shard;
+    let local = LocalLog::find(&node, shard)?;
+    let log = node.replicas.logs.get().and_then(|logs| logs.get(worker_of(shard, logs.len()))).ok_or(Lack::Behind)?;
+    let index = request.after.map(|after| after.index).or_else(|| local.before_opening());
+    let held = local.holds().renew(request.reader, index, clock::now() + HOLD_LEASE);
     let after = request.after.unwrap_or(Position { index: held.max(log.start(shard).index), term: 0 });
     let began = Instant::now();
-    while request.reads && handle.applied() <= after.index && began.elapsed() < READ_WAIT {
+    let may_grow = || local.holds().end().is_none() && began.elapsed() < READ_WAIT;
+    while request.reads && local.end() <= after.index && may_grow() {
         sleep((began.elapsed() / 4).clamp(POLL_MIN, POLL_MAX)).await;
     }
-    match handle.applied() {
-        applied if applied < after.index => Err(Lack::Behind),
-        applied if applied == after.index || !request.reads => {
+    match local.end() {
+        end if end <= after.index && local.holds().end().is_some() => Err(Lack::Gone),
+        end if end < after.index => Err(Lack::Behind),
+        end if end == after.index || !request.reads => {
             Ok(Entries { last: after, is_current: true, batches: Vec::new() })
         }
-        applied => tasks::blocking(move || read(&node, shard, after, applied)).await,
+        end => tasks::blocking(move || read(&node, shard, after, end)).await,
     }
 }
 

@@ -10,6 +10,7 @@
 //! - Each shard's log is read from the index of its snapshot, without a gap. Whatever breaks that ends the stream for good.
 
 mod backlog;
+mod holders;
 mod logs;
 mod stream;
 mod tail;

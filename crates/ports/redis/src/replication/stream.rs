@@ -1,6 +1,7 @@
 //! One replica's stream: the translation, the backlog, and the connection that currently reads it.
 
 use super::backlog::Backlog;
+use super::holders::Holders;
 use super::logs::Entries;
 use crate::export::{ExportError, Outline};
 use bytes::Bytes;
@@ -36,6 +37,7 @@ pub struct Stream {
     pub(super) opened_at: Mono,
     /// Names its holds on the logs.
     pub(super) reader: u64,
+    pub(super) holders: Mutex<Holders>,
     /// `None` once the stream has ended. It is locked before `output`.
     translation: Mutex<Option<Translation>>,
     output: Mutex<Output>,
@@ -87,6 +89,7 @@ impl Stream {
         };
         let stream = Stream {
             reader: u64::from_str_radix(&id[..16], 16).expect("a replication ID is hexadecimal"),
+            holders: Mutex::default(),
             id,
             namespace: request.namespace,
             node: node.clone(),
@@ -167,6 +170,13 @@ impl Stream {
     /// The last entry of a shard that is translated.
     pub(super) fn position(&self, shard: ShardId) -> Option<Position> {
         Some(self.translation.lock().as_ref()?.progress.get(&shard)?.last)
+    }
+
+    /// Whether a shard's last entry is translated.
+    pub(super) fn has_finished(&self, shard: ShardId) -> bool {
+        self.translation.lock().as_ref().is_none_or(|Translation { translator, progress, .. }| {
+            progress.contains_key(&shard) && translator.shards().all(|followed| followed != shard)
+        })
     }
 
     /// Translates entries, and removes them. Those that stay wait for another shard. `current_at` is when they were the log's last.

@@ -30,7 +30,7 @@ const PING: Bytes = Bytes::from_static(b"*1\r\n$4\r\nPING\r\n");
 
 /// Starts a tail for each shard, keeps the logs and the replica's link alive, and ends a stream that cannot go on.
 pub(super) async fn supervise(stream: Arc<Stream>) {
-    let mut started = BTreeSet::new();
+    let (mut started, mut held_version) = (BTreeSet::new(), 0);
     let [mut whole_at, mut held_at, mut pinged_at] = [Instant::now(); 3];
     while stream.check().is_ok() {
         let (shards, is_whole) = stream.followed();
@@ -40,8 +40,9 @@ pub(super) async fn supervise(stream: Arc<Stream>) {
         if is_whole || !stream.has_room() {
             whole_at = Instant::now();
         }
-        if held_at.elapsed() > HOLD_INTERVAL {
-            held_at = Instant::now();
+        let version = stream.node.shared.table().map.version;
+        if held_at.elapsed() > HOLD_INTERVAL || version != held_version {
+            (held_at, held_version) = (Instant::now(), version);
             stream.note_milestone();
             let stream = stream.clone();
             tasks::spawn("replication", async move { hold_logs(&stream).await });
@@ -63,12 +64,13 @@ pub(super) async fn supervise(stream: Arc<Stream>) {
 
 /// Asks all replicas of the namespace's shards to keep the entries that the stream lacks.
 pub(super) async fn hold_logs(stream: &Stream) {
-    let table = stream.node.shared.table();
-    let shards = table.map.shards.iter().filter(|(_, record)| record.namespace == stream.namespace);
-    let requests = shards.flat_map(|(id, record)| {
-        let shard = ShardId(*id);
-        let request = LogRequest { reader: stream.reader, shard, after: stream.position(shard), reads: false };
-        record.replicas.iter().map(move |holder| (NodeId(*holder), request))
+    let holders = {
+        let mut holders = stream.holders.lock();
+        holders.update(&stream.node.shared.table().map, stream.namespace, clock::now());
+        holders.all()
+    };
+    let requests = holders.into_iter().filter(|(shard, _)| !stream.has_finished(*shard)).map(|(shard, holder)| {
+        (holder, LogRequest { reader: stream.reader, shard, after: stream.position(shard), reads: false })
     });
     let calls = &stream.node.calls;
     let holds: Vec<_> = requests
@@ -105,11 +107,15 @@ async fn tail(stream: Arc<Stream>, shard: ShardId) {
 /// The next entries, from the leader if it has them, and when they were its last.
 async fn read(stream: &Stream, shard: ShardId) -> Result<(Entries, Option<Mono>), Lack> {
     let (table, after) = (stream.node.shared.table(), stream.position(shard));
-    // This node's map may not have the new shard of a split yet.
-    let record = table.map.shards.get(&shard.0).ok_or(if after.is_some() { Lack::Gone } else { Lack::Behind })?;
+    let is_removed = table.map.is_gone(shard);
+    let replicas = match table.map.shards.get(&shard.0) {
+        Some(record) => record.replicas.iter().copied().map(NodeId).collect(),
+        None if is_removed => stream.holders.lock().of(shard),
+        // This node's map does not have the new shard of a split yet.
+        None => return Err(Lack::Behind),
+    };
     let leader = table.shards.get(&shard).and_then(|handle| handle.leader());
-    let others = record.replicas.iter().map(|id| NodeId(*id)).filter(|id| Some(*id) != leader);
-    let holders: Vec<NodeId> = leader.into_iter().chain(others).collect();
+    let holders = Vec::from_iter(leader.into_iter().chain(replicas.into_iter().filter(|id| Some(*id) != leader)));
     let (request, mut is_gone) = (LogRequest { reader: stream.reader, shard, after, reads: true }, true);
     for holder in holders {
         let (asked_at, is_leader) = (clock::now(), Some(holder) == leader);
@@ -119,6 +125,8 @@ async fn read(stream: &Stream, shard: ShardId) -> Result<(Entries, Option<Mono>)
                 let current_at = (is_leader && entries.is_current).then_some(asked_at);
                 return Ok((entries, current_at));
             }
+            // A restart deletes the log of a removed shard.
+            None if is_removed => {}
             answer => is_gone &= answer == Some(Err(Lack::Gone)),
         }
     }

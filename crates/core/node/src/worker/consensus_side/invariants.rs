@@ -15,6 +15,7 @@ impl<D: Disk + Clone> ConsensusSide<D> {
             assert!(*ticket < self.next_ticket, "{shard}: a write in flight belongs to a write set that was emitted");
             assert!(self.slots.contains_key(shard), "{shard}: a write in flight belongs to a running group");
         }
+        assert!(self.merged_logs.keys().all(|shard| !self.slots.contains_key(shard)), "a merged shard has no group");
         for (shard, slot) in &self.slots {
             slot.check_invariants(*shard);
             for (number, ..) in slot.persisting.iter().filter(|(_, is_durable, _)| !is_durable) {

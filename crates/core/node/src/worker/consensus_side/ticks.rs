@@ -46,6 +46,7 @@ impl<D: Disk + Clone> ConsensusSide<D> {
         self.budget_catch_up();
         self.review_rationing(out);
         self.remove_released(now, out);
+        self.remove_merged_logs(now);
         self.shed_leadership(now);
         out.extend(asleep.into_iter().map(|(to, shards)| ConsensusOutput::Send(to, PeerMessage::Hibernate { shards })));
     }
