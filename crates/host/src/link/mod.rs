@@ -4,10 +4,12 @@
 
 pub mod health;
 mod outbox;
+mod peers;
 mod retry_log;
 mod wire;
 
-pub use outbox::{Outbox, Peers};
+pub use outbox::Outbox;
+pub use peers::Peers;
 pub use retry_log::RetryLog;
 pub use wire::{WRITE_TIMEOUT, Wire};
 

@@ -1,11 +1,12 @@
 use super::*;
+use crate::link::Peers;
 use crate::net::{SharedStream, Stream};
 use bytes::Bytes;
 use cluster::{Eligibility, Request, SnapshotChunk, SnapshotId, Work};
 use command::{Command, Reply, SessionId};
 use consensus::{Entry, EntryKind, Message};
 use protocol::peer::{Link, PROTOCOL_VERSION, encode_for};
-use stdx::ShardId;
+use stdx::{NodeId, ShardId};
 use tokio::io::AsyncReadExt;
 use tokio::net::{TcpListener, TcpStream};
 
