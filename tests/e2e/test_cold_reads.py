@@ -137,6 +137,27 @@ def test_no_worker_waits_for_cold_reads_and_writes(system):
     assert on_all_nodes(system, "polder_worker_disk_waits_total") == before
 
 
+def test_a_large_fetch_leaves_threads_for_another_tenants_cold_writes():
+    with slow_cluster(SETTINGS, nodes=1) as system:
+        node = system.nodes[0]
+        with Connection(node.cluster) as client:
+            client.pipeline([("SET", f"other{n}", "v" * 5_000) for n in range(100)])
+        with Connection(node.redis, timeout=60) as client:
+            for first in range(0, 1_000, 100):
+                client.pipeline([("SET", f"k{n}", value(n)) for n in range(first, first + 100)])
+        system.stop()
+        system.start().settle()
+        # After this miss, the pool runs the shard's writes.
+        assert ask(node.cluster, "APPEND", "other50", "!") == 5_001
+        with ExitStack() as stack:
+            with system.disk.stalled():
+                client = send(stack, node.redis, ("MGET", *(f"k{n}" for n in range(200))))
+                assert_others_are_served(system, 48)
+                assert ask(node.cluster, "STRLEN", "other70") == 5_000
+                assert b"polder_disk_fetches_total" in system.get(0, "/metrics", timeout=proc.DEADLINE_SECONDS)[1]
+            assert client.read() == [value(n) for n in range(200)]
+
+
 def test_the_status_and_a_timeout_name_what_a_request_waits_for():
     with slow_cluster({**SETTINGS, "timeouts.request": "10s"}, nodes=1) as system:
         with Connection(system.nodes[0].redis, timeout=60) as client:

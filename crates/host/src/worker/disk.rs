@@ -1,6 +1,6 @@
 //! The pool of threads that wait for the disk in place of the workers. It fetches misses, and runs shards that are
-//! offloaded for cold data. Shards are served round robin, so one tenant's large fetch does not delay another's small
-//! one.
+//! offloaded for cold data. Shards are served round robin, and no shard gets all threads, so one tenant's large fetch does not
+//! delay another's small one.
 
 use super::offload::run_offload;
 use super::spawn;
@@ -22,6 +22,8 @@ const THREADS_MAX: usize = 64;
 const THREADS_MIN: usize = 4;
 /// The pool has one thread for this much of the spare memory budget. Its stack and allocator pages take about 2 MiB.
 const BUDGET_BYTES_PER_THREAD: usize = 8 << 20;
+/// This part of the threads runs only offloaded shards, and the misses of shards that have no other thread.
+const RESERVED_ONE_IN: usize = 4;
 /// A thread ends after so long without work.
 const IDLE: Duration = Duration::from_secs(10);
 
@@ -33,14 +35,12 @@ pub struct DiskPool {
 }
 
 /// What the threads share. Only jobs hold the node, so an idle thread delays no shutdown.
-#[derive(Default)]
 struct Shared {
     state: Mutex<State>,
     has_jobs: Condvar,
     threads_max: usize,
 }
 
-#[derive(Default)]
 struct State {
     jobs: RoundRobin<Job>,
     threads: usize,
@@ -70,7 +70,9 @@ impl DiskPool {
     /// A pool without threads.
     pub fn new(node: Arc<Node>) -> DiskPool {
         let threads_max = threads_max(&node.config.limits.memory);
-        DiskPool { node, shared: Arc::new(Shared { threads_max, ..Shared::default() }) }
+        let jobs = RoundRobin::new(threads_max - threads_max / RESERVED_ONE_IN, |job| matches!(job, Job::Offload(..)));
+        let state = Mutex::new(State { jobs, threads: 0 });
+        DiskPool { node, shared: Arc::new(Shared { state, has_jobs: Condvar::new(), threads_max }) }
     }
 
     /// Queues all misses of a fetch.
@@ -105,7 +107,7 @@ impl Shared {
     /// # Errors
     /// When no thread is there, and none can be started.
     fn call_thread(self: &Arc<Self>, mut state: MutexGuard<'_, State>, is_worker: bool) -> std::io::Result<()> {
-        if self.has_jobs.notify_one() || state.threads == self.threads_max {
+        if !state.jobs.has_next() || self.has_jobs.notify_one() || state.threads == self.threads_max {
             return Ok(());
         }
         state.threads += 1;
@@ -126,7 +128,9 @@ impl Shared {
 
     fn work(self: &Arc<Self>) {
         let mut recorder = Recorder::default();
-        while let Some(job) = self.next_job() {
+        let mut served = None;
+        while let Some((shard, job)) = self.next_job(served) {
+            served = Some(shard);
             match job {
                 Job::Miss(running, index)
                     if clock::now() < running.fetch.deadline && !running.node.lifecycle.is_stopping() =>
@@ -139,34 +143,35 @@ impl Shared {
         }
     }
 
-    /// `None` ends the thread.
-    fn next_job(self: &Arc<Self>) -> Option<Job> {
+    /// Ends the thread's job for the shard `served`, if it had one, and waits for another. `None` ends the thread.
+    fn next_job(self: &Arc<Self>, served: Option<ShardId>) -> Option<(ShardId, Job)> {
         let mut state = self.state.lock();
-        self.has_jobs.wait_while_for(&mut state, |state| state.jobs.order.is_empty(), IDLE);
+        served.into_iter().for_each(|shard| state.jobs.finish(shard));
+        self.has_jobs.wait_while_for(&mut state, |state| !state.jobs.has_next(), IDLE);
         let job = state.jobs.next();
         state.threads -= usize::from(job.is_none());
-        if !state.jobs.order.is_empty() {
-            // This thread is there to do them.
-            let _ = self.call_thread(state, false);
-        }
+        // If no thread can be started, this one does the remaining jobs.
+        let _ = self.call_thread(state, false);
         job
     }
 }
 
-/// A queue for each shard, served round robin.
+/// A queue for each shard, served round robin. Beyond `shared_max` running jobs, only a shard's first job and urgent ones start.
 struct RoundRobin<T> {
     /// None is empty between two calls of `next`.
     queues: BTreeMap<ShardId, VecDeque<T>>,
     order: VecDeque<ShardId>,
-}
-
-impl<T> Default for RoundRobin<T> {
-    fn default() -> RoundRobin<T> {
-        RoundRobin { queues: BTreeMap::new(), order: VecDeque::new() }
-    }
+    /// The shard of each running job.
+    running: Vec<ShardId>,
+    shared_max: usize,
+    is_urgent: fn(&T) -> bool,
 }
 
 impl<T> RoundRobin<T> {
+    fn new(shared_max: usize, is_urgent: fn(&T) -> bool) -> RoundRobin<T> {
+        RoundRobin { queues: BTreeMap::new(), order: VecDeque::new(), running: Vec::new(), shared_max, is_urgent }
+    }
+
     /// The queue of a shard. The caller adds something.
     fn of(&mut self, shard: ShardId) -> &mut VecDeque<T> {
         self.queues.entry(shard).or_insert_with(|| {
@@ -175,16 +180,36 @@ impl<T> RoundRobin<T> {
         })
     }
 
-    fn next(&mut self) -> Option<T> {
-        let shard = self.order.pop_front()?;
+    /// The first place in `order` whose shard may start a job.
+    fn turn(&self) -> Option<usize> {
+        self.order.iter().position(|shard| {
+            self.running.len() < self.shared_max
+                || !self.running.contains(shard)
+                || self.queues[shard].front().is_some_and(self.is_urgent)
+        })
+    }
+
+    fn has_next(&self) -> bool {
+        self.turn().is_some()
+    }
+
+    /// Starts a job, which runs until `finish`.
+    fn next(&mut self) -> Option<(ShardId, T)> {
+        let shard = self.order.remove(self.turn()?)?;
         let queue = self.queues.get_mut(&shard)?;
-        let item = queue.pop_front();
+        let item = queue.pop_front()?;
         if queue.is_empty() {
             self.queues.remove(&shard);
         } else {
             self.order.push_back(shard);
         }
-        item
+        self.running.push(shard);
+        Some((shard, item))
+    }
+
+    fn finish(&mut self, shard: ShardId) {
+        let at = self.running.iter().position(|running| *running == shard).expect("the job was started");
+        self.running.swap_remove(at);
     }
 }
 
@@ -202,12 +227,30 @@ mod tests {
         assert_eq!([128, 256, 512, 4096].map(in_container), [4, 4, 23, 64]);
     }
 
+    fn started(turns: &mut RoundRobin<char>) -> String {
+        std::iter::from_fn(|| turns.next()).map(|(_, job)| job).collect()
+    }
+
     #[test]
     fn shards_take_turns() {
-        let mut turns = RoundRobin::default();
+        let mut turns = RoundRobin::new(usize::MAX, |_| false);
         turns.of(ShardId(1)).extend("abcd".chars());
         turns.of(ShardId(2)).extend("XY".chars());
-        assert_eq!(String::from_iter(std::iter::from_fn(|| turns.next())), "aXbYcd");
+        assert_eq!(started(&mut turns), "aXbYcd");
         assert!(turns.queues.is_empty());
+    }
+
+    #[test]
+    fn a_busy_shard_leaves_the_reserve_to_other_shards_and_to_urgent_jobs() {
+        let mut turns = RoundRobin::new(2, |job| *job == '!');
+        turns.of(ShardId(1)).extend("abcd".chars());
+        assert_eq!(started(&mut turns), "ab");
+        turns.of(ShardId(2)).extend("XY".chars());
+        turns.of(ShardId(1)).push_front('!');
+        assert_eq!(started(&mut turns), "!X");
+        turns.finish(ShardId(2));
+        assert_eq!(started(&mut turns), "Y");
+        [2, 1, 1].into_iter().for_each(|shard| turns.finish(ShardId(shard)));
+        assert_eq!(started(&mut turns), "c");
     }
 }

@@ -22,6 +22,7 @@ use std::sync::Arc;
 pub struct Observer {
     node: Arc<Node>,
     history: Arc<History>,
+    disk_reads: metrics::DiskReads,
 }
 
 impl Observer {
@@ -33,7 +34,8 @@ impl Observer {
 
 /// Starts the feature, and registers what it adds to the admin port. Needs the runtime's context.
 pub fn start(node: &Arc<Node>, routes: &mut Routes) -> Arc<Observer> {
-    let observer = Arc::new(Observer { node: node.clone(), history: History::start(node) });
+    let observer =
+        Arc::new(Observer { node: node.clone(), history: History::start(node), disk_reads: Default::default() });
     node.meters.collectors.lock().push(Arc::<Observer>::downgrade(&observer));
     node.calls.serve_call(node, &hot::CALL, async |node, _, ()| hot::report(&node));
     node.calls.serve_call(node, &events::EVENTS, async |node, _, query| events::own(&node, &query));

@@ -1,11 +1,10 @@
 //! Backlogs of consumer groups. The number of series is bounded: those furthest behind are shown.
 
-use host::{Node, clock, tasks};
+use host::{Node, clock};
 use node::Backlog;
 use sha2::{Digest as _, Sha256};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 use telemetry::Registry;
 
@@ -19,7 +18,7 @@ const DIGEST_BYTES: usize = 16;
 const SEARCH_TIME: Duration = Duration::from_millis(50);
 
 /// The backlogs of the shards that this node leads, each with its namespace. Blocks on the disk.
-fn read(node: &Node) -> Vec<(String, Backlog)> {
+pub(super) fn read(node: &Node) -> Vec<(String, Backlog)> {
     let (table, wall, search_until) = (node.shared.table(), clock::wall(), clock::now() + SEARCH_TIME);
     let mut all = Vec::new();
     for shard in table.serving().filter(|shard| shard.leader() == Some(node.id)) {
@@ -32,9 +31,7 @@ fn read(node: &Node) -> Vec<(String, Backlog)> {
     all
 }
 
-pub(super) async fn collect(node: &Arc<Node>, metrics: &mut Registry) {
-    let node = node.clone();
-    let mut all = tasks::blocking(move || read(&node)).await;
+pub(super) fn collect(mut all: Vec<(String, Backlog)>, metrics: &mut Registry) {
     all.sort_by_key(|(_, backlog)| Reverse((backlog.lag, backlog.pending)));
     all.truncate(GROUPS_MAX);
     // While a slot moves, two shards may report the same group. The larger backlog comes last, and wins.

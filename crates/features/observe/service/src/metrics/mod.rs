@@ -2,6 +2,7 @@
 //!
 //! A collector is a function that reads current values into the [`Registry`]. A new metric is one line in a collector.
 
+mod disk_reads;
 mod groups;
 mod health;
 mod machine;
@@ -10,6 +11,8 @@ mod requests;
 mod storage;
 mod tls;
 mod transactions;
+
+pub(crate) use disk_reads::DiskReads;
 
 use crate::Observer;
 use crate::history::History;
@@ -39,8 +42,7 @@ impl Collector for Observer {
             let node = &self.node;
             COLLECTORS.iter().for_each(|collect| collect(node, metrics));
             memory(node, &self.history, metrics);
-            storage::namespace_sizes(node, metrics).await;
-            groups::collect(node, metrics).await;
+            self.disk_reads.collect(node, metrics).await;
             machine::collect(node, metrics).await;
         })
     }

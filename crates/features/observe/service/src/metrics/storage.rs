@@ -1,8 +1,9 @@
 //! The engine and its caches.
 
 use super::requests::largest;
-use host::{Node, tasks};
-use std::sync::Arc;
+use cluster::NamespaceId;
+use host::Node;
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
 use telemetry::Registry;
 
@@ -35,12 +36,7 @@ pub(super) fn collect(node: &Node, metrics: &mut Registry) {
 }
 
 /// Namespaces share table files, so measuring them may read the tables' indexes from the disk.
-pub(super) async fn namespace_sizes(node: &Arc<Node>, metrics: &mut Registry) {
-    if node.config.is_gateway() {
-        return;
-    }
-    let measured = node.clone();
-    let sizes = tasks::blocking(move || measured.replicas.bytes_by_namespace()).await;
+pub(super) fn namespace_sizes(node: &Node, sizes: BTreeMap<NamespaceId, u64>, metrics: &mut Registry) {
     let map = node.shared.table().map.clone();
     let sizes = sizes.into_iter().filter_map(|(id, bytes)| Some((map.namespaces.get(&id)?.name.as_str(), bytes)));
     let help = "Approximate size of this node's replicas of the largest namespaces.";
