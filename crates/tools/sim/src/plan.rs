@@ -6,6 +6,7 @@ mod shape;
 pub use shape::{Focus, Rates, Shape};
 
 use crate::atlas;
+use crate::engine::FIRST_TABLE_SEED;
 use crate::fault::{Fault, Kind};
 use crate::layers::Layer;
 use crate::random::pick;
@@ -51,6 +52,8 @@ const NAMESPACES_ONE_IN: u64 = 8;
 const READ_RUNS_STREAM: u64 = 0x7275_6e73;
 /// One seed in this many has clients that pipeline reads of several keys.
 const READ_RUNS_ONE_IN: u64 = 8;
+/// The modulus and the remainder of the high seeds that have `Shape::late_maps`.
+const LATE_MAPS: (u64, u64) = (16, 11);
 /// Separates the random stream of `Shape::proxies` from the rest of the plan.
 const PROXIES_STREAM: u64 = 0x7072_6f78_7969;
 /// Separates the random stream of full clusters and double damage from the rest of the plan.
@@ -177,6 +180,7 @@ impl Plan {
             plan.shape.zones = plan.shape.zones.max(1);
         }
         plan.shape.proxies = Rng::new(seed ^ PROXIES_STREAM).one_in(2);
+        plan.shape.late_maps = (seed >= FIRST_TABLE_SEED && seed % LATE_MAPS.0 == LATE_MAPS.1).then_some(3);
         // Leaders of earlier releases, and those of distant replicas, always have the long lease.
         plan.shape.shortens_lease = !seed.is_multiple_of(3);
         plan.faults.sort_by_key(|fault| fault.at);

@@ -10,6 +10,7 @@ mod coordination;
 mod disks;
 mod etcd_client;
 mod identity;
+mod late_maps;
 mod peers;
 mod purging;
 mod redis;
@@ -181,6 +182,8 @@ pub struct SimNode {
     is_at_reserve: bool,
     /// See `Shape::proxies`.
     proxies: bool,
+    /// See `Shape::late_maps`.
+    late_maps: Option<late_maps::LateMaps>,
     /// See `Shape::disruptions`.
     disruptions: Option<Focus>,
     /// Whether its engine has files, whose format depends on the cluster version.

@@ -180,6 +180,7 @@ impl Start {
             condition: Eligibility::Eligible,
             is_at_reserve: false,
             proxies: shape.proxies,
+            late_maps: (shape.late_maps == Some(id.0)).then(Default::default),
             disruptions: shape.disruptions,
             has_tables: disks.engine.tables().is_some(),
             keys: disks.keys.clone(),
@@ -227,10 +228,16 @@ impl SimNode {
     /// Adopts a newer cluster map, as crates/host/src/process/hosting.rs does.
     pub(super) fn adopt(&mut self, map: &Arc<ClusterMap>, now: Mono, out: &mut Vec<NodeEffect>) {
         let before = self.table().map.clone();
-        // A map that cannot be stored will be received again.
-        if map.version <= before.version || self.store.put_local(MAP_RECORD, map.to_json()).is_err() {
+        if map.version <= before.version {
             return;
         }
+        let host = self.as_host();
+        let delivered = match &mut self.late_maps {
+            Some(late) => late.deliver(host, &before, map, &self.store, now),
+            None => Some(map.clone()),
+        };
+        // A map that is lost, or cannot be stored, will be received again.
+        let Some(map) = delivered.filter(|map| self.store.put_local(MAP_RECORD, map.to_json()).is_ok()) else { return };
         let first = self.map_change.take().map_or_else(|| before.clone(), |(first, _)| first);
         self.map_change = Some((first, map.clone()));
         // The node was removed, and its process ends.
@@ -246,10 +253,13 @@ impl SimNode {
         self.meet(now, out);
     }
 
+    fn as_host(&self) -> Host {
+        Host { node: self.id, engine: self.record.engine, workers: self.workers.len() }
+    }
+
     fn host(&mut self, map: Arc<ClusterMap>, now: Mono, out: &mut Vec<NodeEffect>) {
         let (cluster_version, before) = (map.cluster_version, self.table().map.cluster_version);
-        let host = Host { node: self.id, engine: self.record.engine, workers: self.workers.len() };
-        let adoption = adopt(host, &self.table(), map, &self.store, now);
+        let adoption = adopt(self.as_host(), &self.table(), map, &self.store, now);
         let Ok(Adoption { hosted, placed, abandoned, table }) = adoption else { return };
         for boot in hosted {
             let (handle, shard) = (boot.handle.clone(), boot.handle.id);

@@ -53,6 +53,8 @@ pub struct Shape {
     /// Whether nodes forward single commands of cluster clients instead of redirecting them. A real node does so only around elections and
     /// splits, which would leave stored replies in sharded namespaces almost untested.
     pub proxies: bool,
+    /// The node that learns of new shards in the wrong order, if any.
+    pub late_maps: Option<u64>,
     /// The faults that the messages of transactions trigger, if any.
     pub disruptions: Option<Focus>,
     /// A node makes a new data key after so many rounds of a log, and the first one turns encryption on; 0: nothing is encrypted.
@@ -121,6 +123,7 @@ impl Shape {
             lease_reads: true,
             zones: 0,
             proxies: false,
+            late_maps: None,
             disruptions: None,
             key_rounds: 0,
             tables: None,
@@ -152,6 +155,7 @@ impl Shape {
             lease_reads: true,
             zones: 0,
             proxies: false,
+            late_maps: None,
             disruptions: None,
             key_rounds: pick(rng, &[0, 0, 0, 0, 50, 400]),
             tables: None,
