@@ -36,7 +36,7 @@ pub struct Options {
 enum Profile {
     /// The binary of `cargo run --release`
     Release,
-    /// The binary of `cargo xtask package`, with link-time optimisation
+    /// The binary of `cargo xtask package`, with full link-time optimisation
     Dist,
     /// The binary that `cargo xtask pgo` last built, as in releases
     Pgo,

@@ -258,7 +258,7 @@ fn build(mutants: &[Mutant]) -> Outcome<PathBuf> {
     let (tree, target) = (tree::update(&woven_files(mutants)?)?, root().join("target/mutants/build"));
     let mut build = cargo("build --release --quiet --offline -p sim --example hunt");
     build.current_dir(tree).env("CARGO_TARGET_DIR", &target).env("CARGO_PROFILE_RELEASE_DEBUG", "0");
-    output(build.env("RUSTFLAGS", "-Awarnings"))?;
+    output(build.env("CARGO_PROFILE_RELEASE_LTO", "false").env("RUSTFLAGS", "-Awarnings"))?;
     Ok(target.join("release/examples/hunt"))
 }
 

@@ -148,7 +148,7 @@ pub enum Need {
     LlvmTools,
     /// The `polder` under test: the one that `E2E_BIN` names, or a build of the run's profile.
     Binary,
-    /// `polder` with link-time optimisation, as it is packaged.
+    /// `polder` with full link-time optimisation, as it is packaged.
     Shipped,
     /// The result of an earlier `cargo xtask pgo`.
     PgoBinary,

@@ -94,6 +94,26 @@ pub fn peek_varint(bytes: &[u8]) -> Result<(u64, usize), DecodeError> {
     }
 }
 
+/// Takes `N` LEB128 numbers off the front of `bytes`.
+///
+/// # Errors
+/// As for [`peek_varint`].
+#[inline(always)]
+pub fn take_varints<const N: usize>(bytes: &mut &[u8]) -> Result<[u64; N], DecodeError> {
+    let mut numbers = [0; N];
+    for number in &mut numbers {
+        match **bytes {
+            [first @ ..0x80, ref rest @ ..] => (*number, *bytes) = (first.into(), rest),
+            _ => {
+                let length;
+                (*number, length) = peek_varint(bytes)?;
+                *bytes = &bytes[length..];
+            }
+        }
+    }
+    Ok(numbers)
+}
+
 #[inline(never)]
 fn peek_long_varint(bytes: &[u8]) -> Result<(u64, usize), DecodeError> {
     let (mut v, mut first) = (0, 0);
@@ -221,14 +241,19 @@ impl Reader {
     /// As for [`varint`](Reader::varint).
     #[inline]
     pub fn varints<const N: usize>(&mut self) -> Result<[u64; N], DecodeError> {
-        let (mut numbers, mut rest) = ([0; N], &self.bytes[self.at..]);
-        for number in &mut numbers {
-            let length;
-            (*number, length) = peek_varint(rest)?;
-            rest = &rest[length..];
-        }
+        self.read_with(take_varints)
+    }
+
+    /// Reads a value by a function that takes it off the front of a slice.
+    ///
+    /// # Errors
+    /// Those of `read`.
+    #[inline(always)]
+    pub fn read_with<T>(&mut self, read: impl FnOnce(&mut &[u8]) -> Result<T, DecodeError>) -> Result<T, DecodeError> {
+        let mut rest = &self.bytes[self.at..];
+        let value = read(&mut rest)?;
         self.at = self.bytes.len() - rest.len();
-        Ok(numbers)
+        Ok(value)
     }
 
     fn long_varint(&mut self) -> Result<u64, DecodeError> {

@@ -6,26 +6,78 @@ use crc_fast::{CrcAlgorithm, Digest};
 #[inline]
 #[must_use]
 pub fn crc32c(bytes: &[u8]) -> u32 {
-    crc_fast::crc32_iscsi(bytes)
+    append_short(0, bytes).unwrap_or_else(|| crc_fast::crc32_iscsi(bytes))
 }
 
 /// The checksum of `prefix ++ bytes`, given the checksum of `prefix`.
 #[must_use]
 pub fn crc32c_append(prefix: u32, bytes: &[u8]) -> u32 {
+    if let Some(checksum) = append_short(prefix, bytes) {
+        return checksum;
+    }
     let mut digest = Digest::new_with_init_state(CrcAlgorithm::Crc32Iscsi, u64::from(!prefix));
     digest.update(bytes);
     digest.finalize() as u32
 }
 
-/// The same, and faster for few bytes. It changes the first of them meanwhile, to start the plain checksum from another state.
+/// The same, and faster. It may change the first bytes meanwhile, to start the plain checksum from another state.
 #[inline]
 #[must_use]
 pub fn crc32c_append_in_place(prefix: u32, bytes: &mut [u8]) -> u32 {
+    append_short(prefix, bytes).unwrap_or_else(|| append_by_first_bytes(prefix, bytes))
+}
+
+fn append_by_first_bytes(prefix: u32, bytes: &mut [u8]) -> u32 {
     let Some(&first) = bytes.first_chunk::<4>() else { return crc32c_append(prefix, bytes) };
     bytes[..4].copy_from_slice(&(u32::from_le_bytes(first) ^ prefix).to_le_bytes());
-    let checksum = crc32c(bytes);
+    let checksum = crc_fast::crc32_iscsi(bytes);
     bytes[..4].copy_from_slice(&first);
     checksum
+}
+
+/// `crc32c_append` by the CPU's instruction alone. For a header or a small record, the library takes longer to choose a method than
+/// to compute. `None` for many bytes, or on another CPU.
+#[cfg(target_arch = "x86_64")]
+#[inline(always)]
+fn append_short(prefix: u32, bytes: &[u8]) -> Option<u32> {
+    use archmage::{SimdToken as _, X64V2Token, arcane};
+    use std::arch::x86_64::{_mm_crc32_u8, _mm_crc32_u32, _mm_crc32_u64};
+
+    /// Beyond this, the library's parallel streams are faster.
+    const SHORT_BYTES_MAX: usize = 384;
+
+    #[arcane]
+    fn append(_cpu: X64V2Token, prefix: u32, bytes: &[u8]) -> u32 {
+        let (mut wide, mut bytes) = (u64::from(!prefix), bytes);
+        while let Some((block, rest)) = bytes.split_first_chunk::<32>() {
+            for word in block.as_chunks().0 {
+                wide = _mm_crc32_u64(wide, u64::from_le_bytes(*word));
+            }
+            bytes = rest;
+        }
+        if bytes.is_empty() {
+            return !(wide as u32);
+        }
+        while let Some((word, rest)) = bytes.split_first_chunk() {
+            (wide, bytes) = (_mm_crc32_u64(wide, u64::from_le_bytes(*word)), rest);
+        }
+        let mut crc = wide as u32;
+        if let Some((half, rest)) = bytes.split_first_chunk() {
+            (crc, bytes) = (_mm_crc32_u32(crc, u32::from_le_bytes(*half)), rest);
+        }
+        for byte in bytes {
+            crc = _mm_crc32_u8(crc, *byte);
+        }
+        !crc
+    }
+
+    X64V2Token::summon().filter(|_| bytes.len() <= SHORT_BYTES_MAX).map(|cpu| append(cpu, prefix, bytes))
+}
+
+#[cfg(not(target_arch = "x86_64"))]
+#[inline(always)]
+fn append_short(_prefix: u32, _bytes: &[u8]) -> Option<u32> {
+    None
 }
 
 /// Row `n` has the CRC of each byte followed by `n` zeros, so that the lookups of four bytes do not depend on each other.

@@ -7,6 +7,7 @@
 mod backoff;
 pub mod codec;
 pub mod crc;
+mod drain;
 pub mod escape;
 pub mod id;
 pub mod leading;
@@ -17,6 +18,7 @@ mod show;
 pub mod time;
 
 pub use backoff::Backoff;
+pub use drain::drain_all;
 pub use escape::{escape, escape_json, escape_lines};
 pub use id::{NodeId, ShardId};
 pub use leading::LeadingBytes;

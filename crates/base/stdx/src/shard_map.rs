@@ -78,10 +78,17 @@ impl<V> ShardMap<V> {
         if let Some(known) = self.get_mut(&id) {
             return Some(std::mem::replace(known, value));
         }
+        self.add(id, value);
+        None
+    }
+
+    /// Inserts a shard that has no value, and returns its position.
+    #[cold]
+    fn add(&mut self, id: ShardId, value: V) -> usize {
         let at = self.entries.partition_point(|(found, _)| *found < id);
         self.entries.insert(at, (id, value));
         self.rehash_from(at);
-        None
+        at
     }
 
     /// The value of a shard, which gets the default if it has none.
@@ -90,10 +97,8 @@ impl<V> ShardMap<V> {
     where
         V: Default,
     {
-        if !self.contains_key(&id) {
-            self.insert(id, V::default());
-        }
-        self.get_mut(&id).expect("the shard has a value by now")
+        let at = self.position(id).unwrap_or_else(|| self.add(id, V::default()));
+        &mut self.entries[at].1
     }
 
     /// Takes the value of a shard out.

@@ -15,6 +15,7 @@
 use crate::message::{Message, MessageKind};
 use crate::ready::Messages;
 use std::collections::VecDeque;
+use stdx::drain_all;
 
 #[derive(Debug, Default)]
 pub(crate) struct Outbox {
@@ -102,7 +103,7 @@ impl Outbox {
     #[inline]
     pub fn take(&mut self, out: &mut Messages) {
         std::mem::swap(out, &mut self.released);
-        for message in self.fresh.drain(..) {
+        for message in drain_all(&mut self.fresh) {
             let needs = if claims_only_its_term(message.kind) { self.newest_vote } else { self.newest };
             if needs <= self.durable {
                 out.push(message);

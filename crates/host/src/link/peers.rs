@@ -95,8 +95,7 @@ impl Peers {
 
     /// Like `send_all`, but may write on the caller's thread. `messages` must contain no forwarded request.
     pub fn send_round(&self, to: NodeId, messages: &mut Vec<PeerMessage>) {
-        let outbox = self.outboxes.read().get(&to).filter(|_| !messages.is_empty()).cloned();
-        match outbox {
+        match self.outboxes.read().get(&to).filter(|_| !messages.is_empty()) {
             Some(outbox) => outbox.send_round(messages),
             None => self.loop_back_or_drop(to, messages),
         }

@@ -2,7 +2,7 @@
 
 use crate::link::Peers;
 use crate::{Node, Notice, clock, tasks};
-use cluster::{ClientMessage, Feature, NamespaceId, PeerMessage, QuotaHolder, Resource};
+use cluster::{Feature, NamespaceId, PeerMessage, QuotaHolder, Resource};
 use gateway::Gateway;
 use node::{Execution, RouteTable, Shared};
 use parking_lot::Mutex;
@@ -212,12 +212,10 @@ impl Executions {
 
 impl Notice for Message {
     fn to_peer_message(&self) -> PeerMessage {
-        let json = serde_json::to_vec(self).expect("numbers, strings and lists have a JSON form");
-        PeerMessage::Clients(ClientMessage::Tenancy(json.into()))
+        Message::to_peer_message(self)
     }
 
     fn from_peer_message(message: &PeerMessage) -> Option<Message> {
-        let PeerMessage::Clients(ClientMessage::Tenancy(json)) = message else { return None };
-        serde_json::from_slice(json).ok()
+        Message::from_peer_message(message)
     }
 }

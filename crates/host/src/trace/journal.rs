@@ -87,6 +87,9 @@ impl<T: Copy> Ring<T> {
         }
         let Records { added, newest, kept } = &mut *self.0.lock();
         *newest = now.max(*newest);
+        if *added == 0 {
+            kept.reserve_exact(RING_RECORDS);
+        }
         for record in &*records {
             match kept.get_mut(*added % RING_RECORDS) {
                 Some(oldest) => *oldest = (*newest, *record),

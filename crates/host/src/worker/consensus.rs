@@ -13,7 +13,7 @@ use node::{CachedTable, ConsensusInput, ConsensusOutput, ConsensusSide, StateEve
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
-use stdx::Mono;
+use stdx::{Mono, drain_all};
 use storage::Disk;
 use storage::log::WriteSet;
 
@@ -67,6 +67,7 @@ impl<D: Disk + Clone> ConsensusMachine<D> {
         side.handle(ConsensusInput::Tick, now, out);
         self.effects.meter.tick(node, side, now);
         self.effects.table.refresh(&node.shared);
+        self.effects.recorder.flush(&node.tracer.journal, self.worker, now);
         node.workers[self.worker].state.send_all(&mut self.effects.state, Hurry::Later);
     }
 }
@@ -84,7 +85,7 @@ impl<D: Disk + Clone> Machine<ConsensusInput> for ConsensusMachine<D> {
     fn step(&mut self, inputs: &mut Vec<ConsensusInput>, now: Mono) -> Duration {
         let (node, side, out) = (&*self.node, &mut self.side, &mut self.out);
         let (mut raft, is_long) = (0, inputs.len() >= LONG_STEP_INPUTS);
-        for input in inputs.drain(..) {
+        for input in drain_all(inputs) {
             raft += usize::from(matches!(input, ConsensusInput::Raft(..)));
             self.effects.observer.input(&input);
             side.handle(input, now, out);
@@ -161,7 +162,7 @@ impl Effects {
         now: Mono,
     ) -> bool {
         let (mut wrote, mut leaders, mut hurry) = (false, false, None);
-        for output in out.drain(..) {
+        for output in drain_all(out) {
             match output {
                 ConsensusOutput::Send(to, message) => self.wakes.send(to, message),
                 ConsensusOutput::Persist(ticket, set) => {
@@ -182,9 +183,9 @@ impl Effects {
                 }
             }
         }
-        self.recorder.flush(&node.tracer.journal, worker, now);
         self.wakes.finish_round(&node.peers);
         if let Some(hurry) = hurry {
+            self.recorder.flush(&node.tracer.journal, worker, now);
             if hurry > Hurry::Later {
                 self.deferral.woken(now);
             }

@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
-use stdx::{Mono, ShardId};
+use stdx::{Mono, ShardId, drain_all};
 use storage::Disk;
 use storage::log::{Damage, LogError, LogWriter, Record, WriteSet};
 
@@ -292,7 +292,7 @@ fn is_ample(headroom_bytes: u64, written_bytes: u64) -> bool {
 /// Adds what is queued as further rounds; nearly always one.
 fn add_batches(queued: &mut Vec<(u64, WriteSet)>, waiting: &mut VecDeque<Batch>) {
     let earlier = waiting.len();
-    for (ticket, set) in queued.drain(..) {
+    for (ticket, set) in drain_all(queued) {
         let bytes: usize = set.records.iter().map(payload).sum();
         let is_open = waiting.len() > earlier;
         match waiting.back_mut() {

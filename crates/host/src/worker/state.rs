@@ -12,7 +12,7 @@ use node::{CachedTable, ConsensusInput, OffloadReason, StateEvent, StateInput, S
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
-use stdx::{Mono, NodeId, ShardId};
+use stdx::{Mono, NodeId, ShardId, drain_all};
 use tokio::runtime::Handle;
 
 /// How often the state side looks at deadlines and expiry.
@@ -77,7 +77,7 @@ impl StateThread {
             now = clock::now();
             let mut tasks = 0;
             join_commits(&mut inputs);
-            for input in inputs.drain(..) {
+            for input in drain_all(&mut inputs) {
                 effects.recorder.begin_input(&input, now);
                 let (mut evaluates, mut applies, mut is_brief) = (false, false, false);
                 match &input {

@@ -91,7 +91,8 @@ impl AppliedState {
     /// Applies the next entries, and returns their changes. After a miss nothing has changed.
     #[inline]
     pub(super) fn apply<'e>(&mut self, entries: &'e [Entry], may_wait: bool) -> Result<Vec<OpRef<'e>>, EngineError> {
-        let (mut changes, mut is_own) = (Vec::new(), true);
+        // Most entries that a follower applies together have one change.
+        let (mut changes, mut is_own) = (Vec::with_capacity(if entries.len() > 1 { entries.len() } else { 0 }), true);
         let (mut applied, mut is_rewound) = (self.applied.clone(), false);
         // Drop the memberships that a snapshot has superseded with its own.
         while self.memberships.front().is_some_and(|(at, _)| *at <= applied.index) {

@@ -177,11 +177,24 @@ pub(super) fn decode_frame(
     versions: RangeInclusive<u8>,
     limit: usize,
 ) -> Result<Option<Frame>, FrameError> {
-    if buffer.iter().zip(MAGIC).any(|(byte, expected)| *byte != expected) {
+    check_frame(buffer, versions, limit)?.map(|header| header.take_frame(buffer, limit)).transpose()
+}
+
+/// The same, but it leaves the frame in `buffer`, where its header's bytes may have changed.
+#[inline(always)]
+pub(super) fn check_frame(
+    buffer: &mut BytesMut,
+    versions: RangeInclusive<u8>,
+    limit: usize,
+) -> Result<Option<Header>, FrameError> {
+    let Some(&header) = buffer.first_chunk::<HEADER_BYTES>() else {
+        let may_be_frame = buffer.iter().zip(MAGIC).all(|(byte, expected)| *byte == expected);
+        return if may_be_frame { Ok(None) } else { Err(FrameError::Garbage) };
+    };
+    let [m0, m1, version, kind, flags, reserved @ .., l0, l1, l2, l3, c0, c1, c2, c3] = header;
+    if [m0, m1] != MAGIC {
         return Err(FrameError::Garbage);
     }
-    let Some(&header) = buffer.first_chunk::<HEADER_BYTES>() else { return Ok(None) };
-    let [_, _, version, kind, flags, reserved @ .., l0, l1, l2, l3, c0, c1, c2, c3] = header;
     if !versions.contains(&version) {
         return Err(FrameError::OtherVersion {
             theirs_min: version,
@@ -205,10 +218,40 @@ pub(super) fn decode_frame(
         buffer[..HEADER_BYTES].copy_from_slice(&header);
         return Err(FrameError::Checksum);
     }
-    let mut body = buffer.split_to(HEADER_BYTES + length).freeze();
-    body.advance(HEADER_BYTES);
-    let body = if flags & FLAG_COMPRESSED == 0 { body } else { decompress(&body, limit)? };
-    Ok(Some(Frame { version, kind, body }))
+    Ok(Some(Header { version, kind, is_compressed: flags & FLAG_COMPRESSED != 0, length }))
+}
+
+/// The header of the checked frame with which a buffer begins.
+pub(super) struct Header {
+    version: u8,
+    pub(super) kind: u8,
+    is_compressed: bool,
+    length: usize,
+}
+
+impl Header {
+    /// Takes the frame out of `buffer`.
+    #[inline(always)]
+    pub(super) fn take_frame(self, buffer: &mut BytesMut, limit: usize) -> Result<Frame, FrameError> {
+        let mut body = buffer.split_to(HEADER_BYTES + self.length).freeze();
+        body.advance(HEADER_BYTES);
+        let body = if self.is_compressed { decompress(&body, limit)? } else { body };
+        Ok(Frame { version: self.version, kind: self.kind, body })
+    }
+
+    /// Decodes an uncompressed body in place. The frame stays in `buffer` if `decode` declines it.
+    #[inline(always)]
+    pub(super) fn take_with<T>(&self, buffer: &mut BytesMut, decode: impl FnOnce(&[u8]) -> Option<T>) -> Option<T> {
+        let end = HEADER_BYTES + self.length;
+        let decoded = decode(buffer.get(HEADER_BYTES..end).filter(|_| !self.is_compressed)?)?;
+        // Unlike `advance`, `clear` keeps the whole capacity for the next read.
+        if buffer.len() == end {
+            buffer.clear()
+        } else {
+            buffer.advance(end)
+        }
+        Some(decoded)
+    }
 }
 
 fn decompress(body: &[u8], limit: usize) -> Result<Bytes, FrameError> {

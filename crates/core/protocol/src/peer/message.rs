@@ -1,7 +1,8 @@
 //! Messages as frames.
 
-use super::frame::{Frame, FrameError, Link, MAX_BODY_BYTES, decode_frame, encode_frame};
+use super::frame::{Frame, FrameError, Link, MAX_BODY_BYTES, check_frame, encode_frame};
 use super::hello::{OLDEST_VERSION, PROTOCOL_VERSION};
+use super::raft::decode_without_payload;
 use super::wire::Wire;
 use bytes::{Bytes, BytesMut};
 use cluster::{
@@ -112,7 +113,13 @@ pub(super) fn version_for(message: &PeerMessage, spoken: u8) -> u8 {
 #[inline]
 pub fn decode(buffer: &mut BytesMut) -> Result<Option<PeerMessage>, FrameError> {
     let versions = OLDEST_VERSION..=PROTOCOL_VERSION;
-    let Some(Frame { version, kind, body }) = decode_frame(buffer, versions, MAX_BODY_BYTES)? else { return Ok(None) };
+    let Some(header) = check_frame(buffer, versions, MAX_BODY_BYTES)? else { return Ok(None) };
+    if header.kind == tag::RAFT
+        && let Some((shard, message)) = header.take_with(buffer, decode_without_payload)
+    {
+        return Ok(Some(PeerMessage::Raft { shard, message }));
+    }
+    let Frame { version, kind, body } = header.take_frame(buffer, MAX_BODY_BYTES)?;
     decode_body(version, kind, &mut Reader::new(body), 0).map(Some)
 }
 

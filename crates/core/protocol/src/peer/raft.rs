@@ -3,8 +3,8 @@
 use super::wire::{Wire, from_zigzag};
 use bytes::Bytes;
 use consensus::{Entry, EntryKind, Membership, Message, MessageKind, SnapshotMeta};
-use stdx::NodeId;
-use stdx::codec::{DecodeError, Put, Reader};
+use stdx::codec::{DecodeError, Put, Reader, take_varints};
+use stdx::{NodeId, ShardId};
 
 const REJECT: u8 = 1;
 const HAS_SNAPSHOT: u8 = 2;
@@ -13,6 +13,8 @@ const PAIR: u8 = 4;
 /// The encodings of the most frequent lengths.
 const EMPTY: &[u8] = &[0];
 const ONE: &[u8] = &[1];
+/// The end of a message with neither a context nor entries.
+const NO_PAYLOAD: &[u8] = &[0, 0];
 
 const ENTRY_NORMAL: u8 = 1;
 const ENTRY_MEMBERSHIP: u8 = 2;
@@ -22,9 +24,10 @@ impl Wire for Box<Message> {
         let flags = [(self.reject, REJECT), (self.snapshot.is_some(), HAS_SNAPSHOT), (self.pair, PAIR)];
         out.extend_from_slice(&[self.kind as u8, flags.into_iter().map(|(set, flag)| u8::from(set) * flag).sum()]);
         let Message { from, to, term, log_term, index, commit, commit_term, reject_hint, .. } = **self;
-        for number in [from.0, to.0, term, log_term, index, commit, commit_term, reject_hint] {
-            number.put(out);
-        }
+        put_small([from.0, to.0, term, log_term], out);
+        index.put(out);
+        commit.put(out);
+        put_small([commit_term, reject_hint], out);
         self.priority.put(out);
         self.sent_at.put(out);
         if self.context.is_empty() {
@@ -38,21 +41,9 @@ impl Wire for Box<Message> {
         }
     }
 
-    /// Fills the box in place, because a message is too large to be moved cheaply.
     #[inline]
     fn read(r: &mut Reader) -> Result<Box<Message>, DecodeError> {
-        let kind = message_kind(r.u8()?)?;
-        let flags = r.u8()?;
-        if flags & !(REJECT | HAS_SNAPSHOT | PAIR) != 0 {
-            return Err(DecodeError::Malformed("flags of a Raft message"));
-        }
-        let [from, to, term, log_term, index, commit, commit_term, reject_hint, priority, sent_at] = r.varints()?;
-        let (reject, pair, priority) = (flags & REJECT != 0, flags & PAIR != 0, from_zigzag(priority));
-        let plain = Message::new(kind, NodeId(from), NodeId(to), term);
-        let mut message = Box::write(
-            Box::new_uninit(),
-            Message { log_term, index, commit, commit_term, reject, reject_hint, priority, sent_at, pair, ..plain },
-        );
+        let (mut message, has_snapshot) = r.read_with(take_numbers)?;
         if !r.skip_if(EMPTY) {
             message.context = Bytes::read(r)?;
         }
@@ -61,11 +52,66 @@ impl Wire for Box<Message> {
         } else if !r.skip_if(EMPTY) {
             message.entries = Vec::read(r)?;
         }
-        if flags & HAS_SNAPSHOT != 0 {
+        if has_snapshot {
             message.snapshot = Some(Box::new(SnapshotMeta::read(r)?));
         }
         Ok(message)
     }
+}
+
+/// Appends numbers that usually take one byte each.
+#[inline(always)]
+fn put_small<const N: usize>(numbers: [u64; N], out: &mut Vec<u8>) {
+    if numbers.iter().fold(0, |all, number| all | number) < 0x80 {
+        out.extend_from_slice(&numbers.map(|number| number as u8));
+    } else {
+        numbers.iter().for_each(|number| number.put(out));
+    }
+}
+
+/// Takes the fields before a message's context, and whether it has a snapshot. It fills the box in place, because a message is too large
+/// to be moved cheaply.
+#[inline(always)]
+fn take_numbers(bytes: &mut &[u8]) -> Result<(Box<Message>, bool), DecodeError> {
+    let &[tag, flags, ref rest @ ..] = *bytes else { return Err(DecodeError::Truncated) };
+    let kind = message_kind(tag)?;
+    if flags & !(REJECT | HAS_SNAPSHOT | PAIR) != 0 {
+        return Err(DecodeError::Malformed("flags of a Raft message"));
+    }
+    *bytes = rest;
+    let [from, to, term, log_term] = take_small(bytes)?;
+    let [index, commit] = take_varints(bytes)?;
+    let [commit_term, reject_hint] = take_small(bytes)?;
+    let [priority, sent_at] = take_varints(bytes)?;
+    let (reject, pair, priority) = (flags & REJECT != 0, flags & PAIR != 0, from_zigzag(priority));
+    let plain = Message::new(kind, NodeId(from), NodeId(to), term);
+    let message = Box::write(
+        Box::new_uninit(),
+        Message { log_term, index, commit, commit_term, reject, reject_hint, priority, sent_at, pair, ..plain },
+    );
+    Ok((message, flags & HAS_SNAPSHOT != 0))
+}
+
+/// The inverse of `put_small`.
+#[inline(always)]
+fn take_small<const N: usize>(bytes: &mut &[u8]) -> Result<[u64; N], DecodeError> {
+    match bytes.split_first_chunk::<N>() {
+        Some((small, rest)) if small.is_ascii() => {
+            *bytes = rest;
+            Ok(small.map(u64::from))
+        }
+        _ => take_varints(bytes),
+    }
+}
+
+/// Decodes the body of a message without a payload, such as an acknowledgement, which needs no share of the receive buffer. `None` for any
+/// other body.
+#[inline]
+pub(super) fn decode_without_payload(body: &[u8]) -> Option<(ShardId, Box<Message>)> {
+    let mut numbers = body.strip_suffix(NO_PAYLOAD)?;
+    let [shard] = take_varints(&mut numbers).ok()?;
+    let (message, has_snapshot) = take_numbers(&mut numbers).ok()?;
+    (numbers.is_empty() && !has_snapshot).then_some((ShardId(shard.try_into().ok()?), message))
 }
 
 /// The kind whose wire tag is its value in `consensus`.

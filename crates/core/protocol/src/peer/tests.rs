@@ -440,6 +440,27 @@ fn samples_round_trip_in_one_stream_in_pieces() {
 }
 
 #[test]
+fn raft_messages_that_end_like_an_acknowledgement_round_trip() {
+    let bare = Message { entries: Vec::new(), context: Bytes::new(), ..raft_message() };
+    let zeros = Entry { term: 0, index: 0, kind: EntryKind::Normal, data: Bytes::from_static(&[0, 0]) };
+    let all = [
+        Message { term: 128, reject_hint: 1 << 40, ..bare.clone() },
+        Message { context: Bytes::from_static(&[0]), ..bare.clone() },
+        Message { entries: vec![zeros], ..bare.clone() },
+        Message {
+            snapshot: Some(Box::new(SnapshotMeta { membership: Membership::default(), ..*meta() })),
+            ..bare.clone()
+        },
+        bare,
+    ];
+    let all = all.map(|message| PeerMessage::Raft { shard: ShardId(300), message: message.into() });
+    let stream = Vec::from_iter(all.iter().flat_map(frame));
+    for step in [1, stream.len()] {
+        assert_eq!(text(messages(&stream, step).unwrap()), text(&all));
+    }
+}
+
+#[test]
 fn every_damaged_bit_is_noticed() {
     let good = frame(&samples()[0]);
     for bit in 0..good.len() * 8 {

@@ -1,7 +1,7 @@
 //! The messages between nodes. They travel as JSON, and a lost one is replaced by the next.
 
 use crate::delay::Delay;
-use cluster::{NamespaceId, QuotaHolder};
+use cluster::{ClientMessage, NamespaceId, PeerMessage, QuotaHolder};
 use serde::{Deserialize, Serialize};
 use std::ops::AddAssign;
 
@@ -13,6 +13,25 @@ pub enum Message {
     Report(Report),
     /// Time that the sender has spent on requests of the receiver's clients.
     Spent(Vec<Spent>),
+}
+
+// Not inlined, so that a profile can tell this periodic work from that of requests.
+impl Message {
+    /// Its form between nodes.
+    #[inline(never)]
+    #[must_use]
+    pub fn to_peer_message(&self) -> PeerMessage {
+        let json = serde_json::to_vec(self).expect("numbers, strings and lists have a JSON form");
+        PeerMessage::Clients(ClientMessage::Tenancy(json.into()))
+    }
+
+    /// `None` for a message of another kind.
+    #[inline(never)]
+    #[must_use]
+    pub fn from_peer_message(message: &PeerMessage) -> Option<Message> {
+        let PeerMessage::Clients(ClientMessage::Tenancy(json)) = message else { return None };
+        serde_json::from_slice(json).ok()
+    }
 }
 
 /// The timed execution of a script, a bulk write or a long read.

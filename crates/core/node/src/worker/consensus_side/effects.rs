@@ -7,7 +7,7 @@ use cluster::PeerMessage;
 use cluster::recovery::LogEnd;
 use consensus::{Entry, EntryKind, HardState, MembershipError, MessageKind, Persist, Ready, Role};
 use std::collections::VecDeque;
-use stdx::Mono;
+use stdx::{Mono, drain_all};
 use storage::Disk;
 use storage::log::Record;
 
@@ -29,7 +29,7 @@ impl<D: Disk + Clone> Slot<D> {
     pub(super) fn take(&mut self, ready: &mut Ready, round: &mut Round<'_>) -> bool {
         let (shard, mut may_continue) = (self.handle.id, ready.may_continue);
         if !ready.messages.is_empty() {
-            for message in ready.messages.drain(..) {
+            for message in drain_all(&mut ready.messages) {
                 debug_assert_eq!(message.from, self.group.id(), "a group speaks only for its own node");
                 self.handle.announce(message.commit);
                 round.out.push(match message.kind {
