@@ -87,7 +87,8 @@ class Strings:
         yield rate_row(f"Linearizable GET; pipeline {PIPELINE}", (single, 1), (pipelined, 1))
 
     def get_follower(self) -> Iterator[Result]:
-        yield rate_row("Linearizable GET through a follower", (self.compare("get", on_follower=True), 0.8))
+        single, pipelined = (self.compare("get", on_follower=True, pipeline=depth) for depth in (1, PIPELINE))
+        yield rate_row(f"Linearizable GET through a follower; pipeline {PIPELINE}", (single, 0.8), (pipelined, 0.7))
 
     def mixed(self) -> Iterator[Result]:
         """Without CPU and memory, which would include the loading of the generator's keys."""
