@@ -93,6 +93,16 @@ def test_a_lagging_replica_reads_the_logs_of_shards_that_were_merged_meanwhile(s
         assert replica.snapshots() == 1, ended_streams(system)
 
 
+def test_a_stream_ends_at_once_when_its_namespace_is_deleted(system, tmp_path):
+    node = system.nodes[0]
+    succeeds(node, "namespace", "create", "shop", "--layout", "single", "--shards", 2)
+    with following("valkey-9.1", node.redis, tmp_path, "--masteruser", "shop/default", "--masterauth", "x") as replica:
+        proc.wait_for("the replica to follow", replica.is_up)
+        succeeds(node, "namespace", "delete", "shop", "--yes")
+        proc.wait_for("its stream to end", lambda: not replica.is_up())
+        assert "is not available" not in ended_streams(system)
+
+
 def test_a_replica_resumes_after_a_break_and_reports_when_it_has_caught_up(single, tmp_path):
     master, relay = connect(single.nodes[0]), Relay(single.nodes[0].redis)
     with following("redis-8.8", relay.port, tmp_path) as replica:

@@ -3,7 +3,6 @@
 use cluster::{ClusterMap, NamespaceId};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::OnceLock;
 use std::time::Duration;
 use stdx::Mono;
 
@@ -17,7 +16,7 @@ pub struct LogHolds {
     archived: Mutex<BTreeMap<u32, u64>>,
     /// By stream, each with the end of its lease.
     streamed: Mutex<BTreeMap<u64, (u64, Mono)>>,
-    end: OnceLock<u64>,
+    end: Mutex<Option<u64>>,
 }
 
 impl LogHolds {
@@ -43,15 +42,15 @@ impl LogHolds {
         hold.0
     }
 
-    /// Notes that the replica is removed, and that its log stays, with the committed entries up to `end`.
-    pub(crate) fn close(&self, end: u64) {
-        self.end.set(end).expect("a replica is removed once");
+    /// Notes that the replica is removed and its log stays, with the committed entries up to `end`; or that the log is removed too.
+    pub(crate) fn set_end(&self, end: Option<u64>) {
+        *self.end.lock() = end;
     }
 
     /// The last committed entry of a log that outlives its replica.
     #[must_use]
     pub fn end(&self) -> Option<u64> {
-        self.end.get().copied()
+        *self.end.lock()
     }
 
     /// The entry after which some stream needs the log.

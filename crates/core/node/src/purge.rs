@@ -101,6 +101,10 @@ fn truncate(pass: &Pass, map: &ClusterMap, store: &Store, shell: &mut impl Shell
     }
     let mut untruncated = None;
     for (shard, start) in shell.log_starts() {
+        // A log without a replica is kept only for replication streams, and goes as a whole.
+        if map.is_gone(shard) && store.replica(shard).is_none() && !pass.marks.contains_key(&shard.0) {
+            shell.truncate(shard, 0);
+        }
         let mark = mark(pass, map, shard)?;
         if start < mark {
             shell.truncate(shard, mark);

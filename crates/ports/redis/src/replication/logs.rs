@@ -124,11 +124,11 @@ impl LocalLog {
         }
     }
 
-    /// The last entry that may be read.
-    fn end(&self) -> u64 {
+    /// The last entry that may be read, and whether no other can follow.
+    fn end(&self) -> (u64, bool) {
         match self {
-            LocalLog::Replica(handle) => handle.log_holds.end().unwrap_or_else(|| handle.applied()),
-            LocalLog::Merged(_, end) => *end,
+            LocalLog::Replica(handle) => handle.log_holds.end().map_or((handle.applied(), false), |end| (end, true)),
+            LocalLog::Merged(_, end) => (*end, true),
         }
     }
 
@@ -150,17 +150,17 @@ pub(super) async fn serve(node: Arc<Node>, request: LogRequest) -> Result<Entrie
     let held = local.holds().renew(request.reader, index, clock::now() + HOLD_LEASE);
     let after = request.after.unwrap_or(Position { index: held.max(log.start(shard).index), term: 0 });
     let began = Instant::now();
-    let may_grow = || local.holds().end().is_none() && began.elapsed() < READ_WAIT;
-    while request.reads && local.end() <= after.index && may_grow() {
+    let awaits_entry = |(end, is_final): (u64, bool)| request.reads && end <= after.index && !is_final;
+    while awaits_entry(local.end()) && began.elapsed() < READ_WAIT {
         sleep((began.elapsed() / 4).clamp(POLL_MIN, POLL_MAX)).await;
     }
     match local.end() {
-        end if end <= after.index && local.holds().end().is_some() => Err(Lack::Gone),
-        end if end < after.index => Err(Lack::Behind),
-        end if end == after.index || !request.reads => {
+        (end, true) if end <= after.index => Err(Lack::Gone),
+        (end, _) if end < after.index => Err(Lack::Behind),
+        (end, _) if end == after.index || !request.reads => {
             Ok(Entries { last: after, is_current: true, batches: Vec::new() })
         }
-        end => tasks::blocking(move || read(&node, shard, after, end)).await,
+        (end, _) => tasks::blocking(move || read(&node, shard, after, end)).await,
     }
 }
 

@@ -107,14 +107,15 @@ async fn tail(stream: Arc<Stream>, shard: ShardId) {
 /// The next entries, from the leader if it has them, and when they were its last.
 async fn read(stream: &Stream, shard: ShardId) -> Result<(Entries, Option<Mono>), Lack> {
     let (table, after) = (stream.node.shared.table(), stream.position(shard));
-    let is_removed = table.map.is_gone(shard);
-    let replicas = match table.map.shards.get(&shard.0) {
-        Some(record) => record.replicas.iter().copied().map(NodeId).collect(),
-        None if is_removed => stream.holders.lock().of(shard),
+    let (leader, replicas) = match table.map.shards.get(&shard.0) {
+        Some(record) => {
+            let leader = table.shards.get(&shard).and_then(|handle| handle.leader());
+            (leader, record.replicas.iter().copied().map(NodeId).collect())
+        }
+        None if table.map.is_gone(shard) => (None, stream.holders.lock().of_removed(shard, &table.map)),
         // This node's map does not have the new shard of a split yet.
         None => return Err(Lack::Behind),
     };
-    let leader = table.shards.get(&shard).and_then(|handle| handle.leader());
     let holders = Vec::from_iter(leader.into_iter().chain(replicas.into_iter().filter(|id| Some(*id) != leader)));
     let (request, mut is_gone) = (LogRequest { reader: stream.reader, shard, after, reads: true }, true);
     for holder in holders {
@@ -125,8 +126,6 @@ async fn read(stream: &Stream, shard: ShardId) -> Result<(Entries, Option<Mono>)
                 let current_at = (is_leader && entries.is_current).then_some(asked_at);
                 return Ok((entries, current_at));
             }
-            // A restart deletes the log of a removed shard.
-            None if is_removed => {}
             answer => is_gone &= answer == Some(Err(Lack::Gone)),
         }
     }

@@ -14,6 +14,12 @@ pub(super) struct MergedLog {
     until: Mono,
 }
 
+impl Drop for MergedLog {
+    fn drop(&mut self) {
+        self.holds.set_end(None);
+    }
+}
+
 impl<D: Disk + Clone> ConsensusSide<D> {
     /// Removes the replica of a shard that the cluster map no longer has.
     pub(super) fn abandon(&mut self, shard: ShardId, now: Mono, out: &mut Vec<ConsensusOutput>) {
@@ -21,7 +27,7 @@ impl<D: Disk + Clone> ConsensusSide<D> {
             return self.remove_replica(shard, now, out);
         }
         let slot = self.stop_group(shard, now, out).expect("the group was running");
-        slot.handle.log_holds.close(slot.handed_out);
+        slot.handle.log_holds.set_end(Some(slot.handed_out));
         let log = MergedLog { holds: slot.handle.log_holds.clone(), until: now + MERGED_LOG_KEPT };
         self.merged_logs.insert(shard, log);
         out.push(ConsensusOutput::State(StateEvent::Released(shard)));

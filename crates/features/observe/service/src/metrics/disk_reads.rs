@@ -1,4 +1,4 @@
-//! The metrics that are read from the engine's tables. A scrape leaves them out rather than wait for a stalled disk.
+//! The metrics that are read from the engine's tables. A scrape leaves them out rather than wait for a stalled read.
 
 use super::{groups, storage};
 use host::{Node, tasks};
