@@ -28,9 +28,17 @@ struct Queue<T> {
     /// The highest urgency among the items.
     hurry: Hurry,
     asleep: Asleep,
-    /// Until this time, only `Hurry::Now` wakes a receiver that sleeps lightly.
-    quiet_until: Option<Mono>,
+    /// What the last step has asked for, if a sender took it.
+    quiet: Option<Quiet>,
     stop: bool,
+}
+
+/// A time in which only `Hurry::Now` wakes a receiver that sleeps lightly.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Quiet {
+    pub until: Mono,
+    /// See `Machine::is_patient`. It holds only until the next items are taken.
+    pub is_patient: bool,
 }
 
 impl<T> Queue<T> {
@@ -48,7 +56,7 @@ impl<T> Queue<T> {
     fn take(&mut self, out: &mut Vec<T>) {
         debug_assert!(out.is_empty(), "what was received before has been handled");
         std::mem::swap(&mut self.items, out);
-        self.hurry = Hurry::Later;
+        (self.hurry, self.quiet) = (Hurry::Later, None);
     }
 
     fn round(&self) -> Round {
@@ -60,7 +68,7 @@ impl<T> Queue<T> {
     fn is_due(&self, hurry: Hurry) -> bool {
         match (self.asleep, hurry) {
             (Asleep::No, _) | (_, Hurry::Later) | (Asleep::Quietly, Hurry::Soon) => false,
-            (Asleep::Lightly, Hurry::Soon) => self.quiet_until.is_none_or(|until| clock::now() >= until),
+            (Asleep::Lightly, Hurry::Soon) => self.quiet.is_none_or(|quiet| clock::now() >= quiet.until),
             (_, Hurry::Now) => true,
         }
     }
@@ -131,13 +139,8 @@ impl<T> Inbox<T> {
     /// A queue.
     #[must_use]
     pub fn new() -> (Inbox<T>, Outlet<T>) {
-        let queue = Mutex::new(Queue {
-            items: Vec::new(),
-            hurry: Hurry::Later,
-            asleep: Asleep::No,
-            quiet_until: None,
-            stop: false,
-        });
+        let queue =
+            Mutex::new(Queue { items: Vec::new(), hurry: Hurry::Later, asleep: Asleep::No, quiet: None, stop: false });
         let shared = Arc::new(Shared { queue, ready: Condvar::new() });
         (Inbox(shared.clone()), Outlet(shared))
     }
@@ -162,6 +165,19 @@ impl<T> Inbox<T> {
         if !items.is_empty() {
             self.0.change_and_wake(hurry, |queue| queue.push(hurry, items));
         }
+    }
+
+    /// Ends a patient quiet, and queues `items` for the next step. Returns false, and does nothing, if they need a step of their own.
+    #[inline]
+    #[must_use]
+    pub(crate) fn send_if_patient(&self, items: &mut Vec<T>) -> bool {
+        let mut queue = self.0.lock();
+        let is_idle = queue.hurry == Hurry::Later && queue.asleep == Asleep::Lightly;
+        let is_patient = queue.quiet.take_if(|quiet| is_idle && quiet.is_patient).is_some();
+        if is_patient {
+            queue.push(Hurry::Later, items);
+        }
+        is_patient
     }
 
     /// Whether the receiver sleeps.
@@ -199,7 +215,7 @@ impl<T> Outlet<T> {
 
     fn wait_locked(&self, wait: Duration, quiet: Duration) -> MutexGuard<'_, Queue<T>> {
         let mut queue = self.0.lock();
-        queue.quiet_until = None;
+        queue.quiet = None;
         if !quiet.is_zero() && queue.hurry < Hurry::Now {
             queue = self.sleep(queue, Asleep::Quietly, quiet.min(wait));
         }
@@ -239,19 +255,21 @@ impl<T> Outlet<T> {
         }
         if is_due && items.is_empty() {
             queue.take(items);
+        } else if is_due {
+            queue.quiet = None;
         }
         is_due
     }
 
     /// Ends a sender's turn, and returns whether something is due. Its `turn` is dropped under the queue's lock, so a sender that
     /// has failed to take one has either queued its items before this check, or gets a turn when it tries again. After a step, only
-    /// `Hurry::Now` is due until `quiet_until`.
+    /// `Hurry::Now` is due during its `quiet`.
     #[inline]
     #[must_use]
-    pub(crate) fn release(&self, turn: impl Sized, quiet_until: Option<Option<Mono>>) -> bool {
+    pub(crate) fn release(&self, turn: impl Sized, quiet: Option<Option<Quiet>>) -> bool {
         let mut queue = self.0.lock();
-        if let Some(until) = quiet_until {
-            queue.quiet_until = until;
+        if let Some(quiet) = quiet {
+            queue.quiet = quiet;
         }
         drop(turn);
         queue.is_due(queue.hurry)

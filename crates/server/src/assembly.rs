@@ -48,6 +48,8 @@ use tokio::sync::watch;
 const HIBERNATE_AFTER: Duration = Duration::from_secs(10);
 /// How often a leadership that the map prefers elsewhere is offered to that node.
 const BALANCE_INTERVAL: Duration = Duration::from_secs(5);
+/// How often a follower applies under load, which is how much older its `eventual` reads can be.
+const APPLY_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The log of one worker.
 struct WorkerLog {
@@ -472,7 +474,13 @@ fn consensus_config(config: &Config) -> ConsensusConfig {
     };
     // What is kept for replicas that lag is half of the log at most.
     let log_bytes_kept = config.limits.log.max_log_bytes / 2;
-    ConsensusConfig { raft, hibernate_after: HIBERNATE_AFTER, log_bytes_kept, balance_interval: BALANCE_INTERVAL }
+    ConsensusConfig {
+        raft,
+        hibernate_after: HIBERNATE_AFTER,
+        log_bytes_kept,
+        balance_interval: BALANCE_INTERVAL,
+        apply_interval: APPLY_INTERVAL,
+    }
 }
 
 fn transfer_config(config: &Config) -> TransferConfig {

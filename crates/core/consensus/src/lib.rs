@@ -50,4 +50,4 @@ pub use group::{Group, PeerProgress, Role};
 pub use log::{LogUnavailable, OlderEntries};
 pub use membership::{ChangeKind, MembershipChange, Transition};
 pub use message::{Entry, EntryKind, HardState, Membership, Message, MessageKind, SnapshotMeta};
-pub use ready::{Messages, Persist, Position, Ready, Restored};
+pub use ready::{Messages, Persist, Position, Ready, Restored, Urgency};

@@ -67,6 +67,17 @@ pub struct Persist {
 /// Messages are boxed, because each passes through several queues.
 pub type Messages = Vec<Box<Message>>;
 
+/// How soon a follower wants its committed entries.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Urgency {
+    /// Not while its log holds further entries, whose commit will follow.
+    Deferred,
+    /// When it learns the commit index: with the next append, or at the leader's next tick.
+    Normal,
+    /// Requests wait for them, so the leader sends the commit index at once, for one more message.
+    Eager,
+}
+
 /// One batch of output. All of it must be acted on.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct Ready {

@@ -7,6 +7,7 @@ use crate::{Node, clock};
 
 use cluster::{ForwardedReply, PeerMessage, Request, Work};
 use command::{Fault, Reply};
+use consensus::{Message, MessageKind};
 use node::{CachedTable, ConsensusInput, LARGE_BYTES, Read, StateInput, Task, worker_of};
 use std::sync::Arc;
 use stdx::{Mono, NodeId, ShardId};
@@ -36,6 +37,8 @@ pub struct Router {
 struct Batch {
     consensus: Vec<ConsensusInput>,
     raft: usize,
+    /// How many of `consensus` need no round of their own.
+    patient: usize,
     tasks: Vec<Task<Waiter>>,
 }
 
@@ -53,12 +56,22 @@ impl Router {
     pub fn take(&mut self, message: PeerMessage) {
         match message {
             PeerMessage::Raft { shard, message } if !self.workers.is_empty() => {
+                let can_wait = message.kind == MessageKind::AppendResponse && self.is_superfluous(shard, &message);
                 let batch = self.batch(shard);
                 batch.raft += 1;
+                batch.patient += usize::from(can_wait);
                 batch.consensus.push(ConsensusInput::Raft(shard, message));
             }
             message => self.take_other(message),
         }
+    }
+
+    /// Whether an acknowledgement is of the entry that other replicas have just committed, by a follower that waits for nothing.
+    #[inline]
+    fn is_superfluous(&mut self, shard: ShardId, message: &Message) -> bool {
+        let is_plain = !message.reject && message.priority == 0 && message.commit < message.index;
+        let table = self.table.refresh(&self.node.shared);
+        is_plain && table.shards.get(&shard).is_some_and(|handle| handle.committed() == message.index)
     }
 
     fn take_other(&mut self, message: PeerMessage) {
@@ -240,7 +253,8 @@ impl Router {
         }
         self.wakes.finish(&self.node.peers);
         for (batch, inbox) in self.workers.iter_mut().zip(&self.node.workers) {
-            inbox.send_and_step(&mut batch.consensus, Hurry::Soon);
+            let can_wait = std::mem::take(&mut batch.patient) == batch.consensus.len();
+            inbox.send_and_step(&mut batch.consensus, if can_wait { Hurry::Later } else { Hurry::Soon });
         }
     }
 }

@@ -3,12 +3,10 @@
 use crate::inbox::{Hurry, Inbox};
 use crate::mailbox::{Waiter, Wakes};
 use crate::trace::Recorder;
-use crate::worker::bulk::Deferral;
 use crate::worker::observer::RaftObserver;
 use crate::worker::raft_meter::RaftMeter;
 use crate::worker::stage::{Machine, Stage};
 use crate::{Node, STALL_LIMIT, clock};
-use cluster::Layout;
 use node::{CachedTable, ConsensusInput, ConsensusOutput, ConsensusSide, StateEvent, StateInput};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -77,6 +75,10 @@ impl<D: Disk + Clone> Machine<ConsensusInput> for ConsensusMachine<D> {
         self.tick_at.since(clock::now())
     }
 
+    fn is_patient(&self) -> bool {
+        self.side.awaits_peers()
+    }
+
     fn end(&mut self) {
         self.log.stop();
     }
@@ -140,16 +142,15 @@ struct Effects {
     table: CachedTable,
     /// Events for the state thread. Between rounds it has only those that can wait, which leave with the next other one or tick.
     state: Vec<StateInput<Waiter>>,
-    deferral: Deferral,
     wakes: Wakes,
     recorder: Recorder,
 }
 
 impl Effects {
     fn new(node: &Node, worker: usize) -> Effects {
-        let (observer, state, deferral, wakes, recorder) = Default::default();
+        let (observer, state, wakes, recorder) = Default::default();
         let (meter, table) = (RaftMeter::new(worker), CachedTable::new(&node.shared));
-        Effects { observer, meter, table, state, deferral, wakes, recorder }
+        Effects { observer, meter, table, state, wakes, recorder }
     }
 
     /// Returns whether something is on its way to the disk.
@@ -177,7 +178,7 @@ impl Effects {
                     self.recorder.consensus_event(&event, now);
                     leaders |= matches!(event, StateEvent::Role { .. });
                     if !event.can_wait() {
-                        hurry = hurry.max(Some(self.urgency(&event, node, now)));
+                        hurry = hurry.max(Some(self.urgency(&event, node)));
                     }
                     self.state.push(StateInput::Event(event));
                 }
@@ -186,9 +187,6 @@ impl Effects {
         self.wakes.finish_round(&node.peers);
         if let Some(hurry) = hurry {
             self.recorder.flush(&node.tracer.journal, worker, now);
-            if hurry > Hurry::Later {
-                self.deferral.woken(now);
-            }
             node.workers[worker].state.send_all(&mut self.state, hurry);
         }
         if leaders {
@@ -199,16 +197,11 @@ impl Effects {
     }
 
     /// Commits of shards that other nodes lead do not end the state thread's [pause](super::pace), because no write waits for them
-    /// here. They are [deferred](super::bulk) only while the log holds further entries, whose commit will follow.
+    /// here.
     #[inline]
-    fn urgency(&mut self, event: &StateEvent, node: &Node, now: Mono) -> Hurry {
-        let StateEvent::Committed(shard, entries) = event else { return Hurry::Now };
-        let Some(handle) = self.table.refresh(&node.shared).shards.get(shard) else { return Hurry::Soon };
-        if handle.leader() == Some(node.id) {
-            return Hurry::Now;
-        }
-        let is_awaited = handle.layout == Layout::System || handle.is_eager(now);
-        let has_more = || entries.last().is_some_and(|last| last.index < handle.log_end().index);
-        if !is_awaited && self.deferral.admits(entries, now) && has_more() { Hurry::Later } else { Hurry::Soon }
+    fn urgency(&mut self, event: &StateEvent, node: &Node) -> Hurry {
+        let StateEvent::Committed(shard, _) = event else { return Hurry::Now };
+        let handle = self.table.refresh(&node.shared).shards.get(shard);
+        if handle.is_some_and(|handle| handle.leader() == Some(node.id)) { Hurry::Now } else { Hurry::Soon }
     }
 }

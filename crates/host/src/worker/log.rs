@@ -78,7 +78,9 @@ impl<D: Disk> LogThread<D> {
                 recorder.synced(&set, start, now);
                 recorder.flush(&self.node.tracer.journal, self.worker, now);
                 done.push(ConsensusInput::Persisted(ticket));
-                self.inbox().send_and_step(&mut done, Hurry::Now);
+                if !self.inbox().consensus.send_if_patient(&mut done) {
+                    self.inbox().send_and_step(&mut done, Hurry::Now);
+                }
                 (rounds, written, unmeasured_bytes) = (rounds + 1, written + bytes, unmeasured_bytes + bytes as u64);
                 marked = false;
                 if !waiting.is_empty() {

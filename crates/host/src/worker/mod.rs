@@ -11,7 +11,7 @@
 //! write. While the consensus thread sleeps, the state thread, the log thread and the links step it themselves
 //! (`stage`). A thread that panics ends the process, because the others would wait for it for ever.
 
-mod bulk;
+mod commits;
 mod consensus;
 mod copy;
 mod disk;

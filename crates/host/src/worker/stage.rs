@@ -8,7 +8,7 @@
 //! A sender must hold no lock that a step may need. Only the holder of the machine takes from the queue, so inputs are
 //! handled in order.
 
-use crate::inbox::{Hurry, Outlet, Round};
+use crate::inbox::{Hurry, Outlet, Quiet, Round};
 use crate::worker::pace::Crowd;
 use crate::{Step, clock};
 use parking_lot::Mutex;
@@ -30,6 +30,11 @@ pub trait Machine<T> {
 
     /// How long it can wait for inputs.
     fn timeout(&self) -> Duration;
+
+    /// After a step that asked for quiet: whether the input that ends the quiet needs no step of its own, because another must follow.
+    fn is_patient(&self) -> bool {
+        false
+    }
 
     /// No step follows.
     fn end(&mut self);
@@ -97,8 +102,9 @@ impl<T: Send, M: Machine<T> + Send> Step<T> for Stage<T, M> {
             let turn = || self.machine.try_lock();
             let Some(mut held) = turn().or_else(|| self.queue.hand_over(inputs, hurry).then(turn)?) else { return };
             let stepped = self.queue.claim(inputs, hurry).then(|| self.step(&mut held, inputs));
-            let quiet_until = stepped.map(|quiet| (!quiet.is_zero()).then(|| clock::now() + quiet));
-            if !self.queue.release(held, quiet_until) {
+            let quiet = |time: Duration| Quiet { until: clock::now() + time, is_patient: held.machine.is_patient() };
+            let quiet = stepped.map(|time| (!time.is_zero()).then(|| quiet(time)));
+            if !self.queue.release(held, quiet) {
                 return;
             }
             hurry = Hurry::Later;
@@ -117,6 +123,9 @@ mod tests {
 
     const LONG: Duration = Duration::from_secs(60);
 
+    /// The sender after whose inputs the machine is patient.
+    const PATIENT: usize = 9;
+
     /// Remembers what it saw, and counts it where others can see.
     struct Recorder {
         seen: Vec<(usize, usize)>,
@@ -129,6 +138,10 @@ mod tests {
             self.count.fetch_add(inputs.len(), SeqCst);
             self.seen.append(inputs);
             self.quiet
+        }
+
+        fn is_patient(&self) -> bool {
+            self.seen.last().is_some_and(|(sender, _)| *sender == PATIENT)
         }
 
         fn timeout(&self) -> Duration {
@@ -153,6 +166,28 @@ mod tests {
             assert!(Instant::now() < limit, "something was left in the queue");
             std::thread::yield_now();
         }
+    }
+
+    #[test]
+    fn a_patient_machine_takes_the_end_of_its_quiet_with_the_next_input() {
+        let (inbox, stage, count) = stage(LONG);
+        let thread = std::thread::spawn({
+            let stage = stage.clone();
+            move || stage.run()
+        });
+        until(|| inbox.is_asleep());
+        stage.submit(&mut vec![(PATIENT, 0)], Hurry::Soon);
+        assert!(inbox.send_if_patient(&mut vec![(0, 1)]));
+        assert!(!inbox.send_if_patient(&mut vec![(0, 2)]), "the quiet has ended");
+        assert_eq!(count.load(SeqCst), 1);
+        stage.submit(&mut vec![(0, 2)], Hurry::Soon);
+        assert_eq!(count.load(SeqCst), 3);
+        assert!(!inbox.send_if_patient(&mut vec![(0, 3)]), "the last step was not patient");
+        stage.submit(&mut vec![(PATIENT, 3)], Hurry::Now);
+        stage.submit(&mut vec![(0, 4)], Hurry::Soon);
+        assert!(!inbox.send_if_patient(&mut vec![(0, 5)]), "an input waits for the end of the quiet");
+        inbox.stop();
+        thread.join().unwrap();
     }
 
     /// Several senders at once, with and without the thread: everything is handled soon, and in each sender's order.

@@ -3,7 +3,7 @@
 use crate::inbox::{Hurry, Outlet, Round};
 use crate::mailbox::{Waiter, Wakes};
 use crate::trace::Recorder;
-use crate::worker::bulk::join_commits;
+use crate::worker::commits::join_commits;
 use crate::worker::pace::Pace;
 use crate::worker::tenant::BatchTimer;
 use crate::worker::{CopyQueue, DiskPool, OffloadQueue};

@@ -52,6 +52,9 @@ const NAMESPACES_ONE_IN: u64 = 8;
 const READ_RUNS_STREAM: u64 = 0x7275_6e73;
 /// One seed in this many has clients that pipeline reads of several keys.
 const READ_RUNS_ONE_IN: u64 = 8;
+/// From this seed on, followers apply in bulk, at the server's interval. All fresh seeds are higher.
+const FIRST_BULK_SEED: u64 = 1_943_415_000_000_000;
+const APPLY_INTERVAL: Duration = Duration::from_millis(20);
 /// The modulus and the remainder of the high seeds that have `Shape::late_maps`.
 const LATE_MAPS: (u64, u64) = (16, 11);
 /// Separates the random stream of `Shape::proxies` from the rest of the plan.
@@ -181,6 +184,9 @@ impl Plan {
         }
         plan.shape.proxies = Rng::new(seed ^ PROXIES_STREAM).one_in(2);
         plan.shape.late_maps = (seed >= FIRST_TABLE_SEED && seed % LATE_MAPS.0 == LATE_MAPS.1).then_some(3);
+        if seed >= FIRST_BULK_SEED {
+            plan.shape.apply_interval = APPLY_INTERVAL;
+        }
         // Leaders of earlier releases, and those of distant replicas, always have the long lease.
         plan.shape.shortens_lease = !seed.is_multiple_of(3);
         plan.faults.sort_by_key(|fault| fault.at);

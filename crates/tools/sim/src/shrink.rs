@@ -73,6 +73,7 @@ impl Shrinker {
         self.attempt(|plan| plan.shape.zones = 0);
         self.attempt(|plan| plan.shape.proxies = false);
         self.attempt(|plan| plan.shape.late_maps = None);
+        self.attempt(|plan| plan.shape.apply_interval = Duration::ZERO);
         self.attempt(|plan| plan.shape.disruptions = None);
         self.attempt(|plan| plan.shape.merge_cold = false);
         self.attempt(|plan| plan.shape.repair_after = Duration::from_secs(30));

@@ -7,6 +7,7 @@ use crate::convert::message_to_raft;
 use crate::error::StepError;
 use crate::log::{Log, OlderEntries};
 use crate::message::{Message, MessageKind};
+use crate::ready::Urgency;
 use crate::steady;
 use crate::writes::Extent;
 use raft::RaftLog;
@@ -226,15 +227,14 @@ impl<L: OlderEntries> Group<L> {
         self.clock.now < confirmed.max(self.lease.since()) + self.config.vote_guard
     }
 
-    /// Sets whether requests wait for this replica to apply entries even as a follower. Followers learn the commit index with the
-    /// next append or at the leader's next tick; eager followers learn it at once, for one more message.
-    pub fn set_eager(&mut self, is_eager: bool) {
-        self.is_eager = is_eager;
+    /// Sets how soon this replica wants committed entries while it is a follower.
+    pub fn set_urgency(&mut self, urgency: Urgency) {
+        self.urgency = urgency;
     }
 
     /// Adds the leader's stamp and this replica's eager flag to the responses queued since `mark`.
     fn echo(&mut self, mark: usize, leader: NodeId, sent_at: u64) {
-        let (term, is_eager) = (self.term(), self.is_eager);
+        let (term, is_eager) = (self.term(), self.urgency == Urgency::Eager);
         for answer in self.outbox.fresh_since(mark) {
             let is_answer = matches!(answer.kind, MessageKind::AppendResponse | MessageKind::HeartbeatResponse);
             if is_answer && answer.to == leader && answer.term == term {

@@ -29,7 +29,7 @@ use crate::lease::Lease;
 use crate::log::{Log, LogUnavailable, OlderEntries};
 use crate::message::{EntryKind, HardState, Membership, Message};
 use crate::outbox::Outbox;
-use crate::ready::Restored;
+use crate::ready::{Restored, Urgency};
 use crate::steady;
 use crate::writes::Writes;
 use leave::Leave;
@@ -111,8 +111,7 @@ pub struct Group<L: OlderEntries> {
     commit_sent: u64,
     /// The replicated index in the last heartbeat sent or received.
     replicated: Option<u64>,
-    /// As follower: whether local requests wait for the commit index (`set_eager`).
-    is_eager: bool,
+    urgency: Urgency,
     /// As leader: eager followers whose commit index is behind their log.
     eager: BTreeSet<NodeId>,
     /// Peers reported in `Ready::snapshot_wanted`.
@@ -171,7 +170,7 @@ impl<L: OlderEntries> Group<L> {
             broadcast: restored.last.0,
             commit_sent: restored.hard_state.commit,
             replicated: Some(0),
-            is_eager: false,
+            urgency: Urgency::Normal,
             eager: BTreeSet::new(),
             snapshots_asked: BTreeSet::new(),
             may_campaign: true,

@@ -3,11 +3,11 @@
 //! raft-rs's own `Ready` copies every entry twice, and is also due when only the commit index has changed. So this module reads
 //! the same fields of its log directly, and reports back through the same calls.
 
-use super::Group;
+use super::{Group, Role};
 use crate::convert::snapshot_from_raft;
 use crate::log::OlderEntries;
 use crate::message::{Entry, EntryKind, HardState, MessageKind};
-use crate::ready::{Messages, Persist, Position, Ready};
+use crate::ready::{Messages, Persist, Position, Ready, Urgency};
 use crate::steady;
 use crate::writes::Extent;
 use std::time::Duration;
@@ -38,7 +38,9 @@ impl<L: OlderEntries> Group<L> {
         let must_persist = !log.store.is_written(log.store.last().index)
             || !steady::is_stored(log)
             || (raft.term, NodeId(raft.vote)) != (self.saved.term, self.saved.vote);
-        let applicable = log.committed.min(log.persisted);
+        let is_deferred =
+            self.urgency == Urgency::Deferred && reported.0 == Role::Follower && log.committed < log.store.last().index;
+        let applicable = if is_deferred { self.emitted } else { log.committed.min(log.persisted) };
         let has_output = must_persist
             || applicable > self.emitted
             || !self.outbox.is_empty()

@@ -176,7 +176,8 @@ fn command_group(cluster: &mut Cluster, id: u64, now: stdx::Mono, rng: &mut Rng)
             group.hibernate();
             cluster.checker.count("hibernated");
         }
-        24 | 25 => group.set_eager(true),
+        24 => group.set_urgency(crate::Urgency::Eager),
+        25 => group.set_urgency(crate::Urgency::Deferred),
         _ => group.wake(now),
     }
 }
@@ -193,6 +194,7 @@ fn heal(cluster: &mut Cluster) {
         (replica.paused, replica.disk_stalled) = (false, false);
         if let Some(group) = &mut replica.group {
             group.allow_campaign();
+            group.set_urgency(crate::Urgency::Normal);
             group.wake(now);
         }
     }

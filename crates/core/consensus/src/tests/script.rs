@@ -123,7 +123,7 @@ impl Story {
                 let unfit = [NodeId(*id)].into();
                 cluster.replicas.values_mut().filter_map(|r| r.group.as_mut()).for_each(|g| g.avoid(&unfit));
             }
-            ("eager", [id]) => cluster.replica(*id).group.as_mut().expect("it runs").set_eager(true),
+            ("eager", [id]) => cluster.replica(*id).group.as_mut().expect("it runs").set_urgency(crate::Urgency::Eager),
             ("flush", [id]) => cluster.replica(*id).flush(),
             ("compact", [id]) => cluster.replica(*id).compact(),
             ("ask-release", [id]) => {

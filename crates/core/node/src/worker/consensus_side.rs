@@ -9,6 +9,7 @@
 //! - Every write of a group that is not durable is in such a write set.
 
 mod archive_lag;
+mod bulk;
 mod catch_up;
 mod effects;
 mod invariants;
@@ -34,6 +35,7 @@ use crate::space::{Claim, Space};
 use crate::worker::log_view::ShardLog;
 use crate::worker::shard_set::ShardSet;
 use archive_lag::ArchiveLag;
+use bulk::Bulk;
 use catch_up::CatchUp;
 use consensus::{Barrier, Config, Group, HardState, MessageKind, Ready, Restored, Role};
 use effects::Round;
@@ -58,6 +60,8 @@ pub struct ConsensusConfig {
     pub log_bytes_kept: u64,
     /// How often a leader offers leadership to the node that the cluster map prefers. Zero disables this.
     pub balance_interval: Duration,
+    /// How often a follower applies while its leader keeps sending entries. With zero, it applies each at once.
+    pub apply_interval: Duration,
 }
 
 /// A replica as found or created at start.
@@ -92,6 +96,7 @@ struct Slot<D: Disk> {
     applied: u64,
     /// The last index given to the state side as committed.
     handed_out: u64,
+    bulk: Bulk,
     flushed: (u64, u64),
     /// A purge waits for `start` to reach this.
     purge_mark: u64,
@@ -234,6 +239,7 @@ impl<D: Disk + Clone> ConsensusSide<D> {
             start: start.0,
             applied,
             handed_out: applied,
+            bulk: Bulk::default(),
             flushed: start,
             purge_mark: 0,
             archive_lag: ArchiveLag::default(),
@@ -319,7 +325,8 @@ impl<D: Disk + Clone> ConsensusSide<D> {
         for &shard in &touched {
             let Some(slot) = self.slots.get_mut(&shard) else { continue };
             let (shards, in_flight) = (touched.len(), &mut self.in_flight);
-            let round = &mut Round { ticket, shards, records: &mut records, in_flight, now, out };
+            let apply_interval = self.config.apply_interval;
+            let round = &mut Round { ticket, shards, records: &mut records, in_flight, apply_interval, now, out };
             while slot.group.ready(now, &mut self.ready) && slot.take(&mut self.ready, round) {}
             slot.publish(now, out);
             has_faults |= slot.damage.is_some() || slot.group.fault().is_some();
@@ -355,6 +362,19 @@ impl<D: Disk + Clone> ConsensusSide<D> {
                 self.rebuild(shard, why, now, out);
             }
         }
+    }
+
+    /// Whether the only write in flight has a leader's new entries, which commit nothing until a peer acknowledges them. Its `Persisted`
+    /// can then travel with the next input.
+    #[must_use]
+    pub fn awaits_peers(&self) -> bool {
+        let needs_peer = |slot: &Slot<D>| slot.role.0 == Role::Leader && slot.group.membership().voters.len() > 1;
+        let is_new = |write: &&Write| self.in_flight.len() == 1 && write.ticket + 1 == self.next_ticket;
+        self.in_flight
+            .front()
+            .filter(is_new)
+            .and_then(|write| self.slots.get(&write.shard))
+            .is_some_and(|it| needs_peer(it))
     }
 
     /// Shards led here, for status and tests.

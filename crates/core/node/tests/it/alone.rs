@@ -37,6 +37,7 @@ fn damage_of_the_engine_does_not_cost_the_only_log() {
         hibernate_after: Duration::from_hours(1),
         log_bytes_kept: 1 << 20,
         balance_interval: Duration::ZERO,
+        apply_interval: Duration::ZERO,
     };
     let mut side = ConsensusSide::new(NODE, config, reader.clone(), vec![boot], &mut Rng::new(1), now).unwrap();
     let mut tell = |input: ConsensusInput| {

@@ -200,6 +200,7 @@ fn process(id: NodeId, kept_bytes: u64, rng: &mut Rng, now: Mono) -> Process {
         hibernate_after: Duration::from_hours(1),
         log_bytes_kept: kept_bytes * u64::from(SHARDS),
         balance_interval: Duration::ZERO,
+        apply_interval: Duration::ZERO,
     };
     let side = ConsensusSide::new(id, config, log.clone(), replicas, rng, now).unwrap();
     Process { side, writer, log, handle, applied: (1, 1) }

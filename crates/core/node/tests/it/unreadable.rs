@@ -47,6 +47,7 @@ fn restarted(harm: impl FnOnce(&MemDisk)) -> ConsensusSide<MemDisk> {
         hibernate_after: Duration::from_hours(1),
         log_bytes_kept: 1 << 20,
         balance_interval: Duration::ZERO,
+        apply_interval: Duration::ZERO,
     };
     ConsensusSide::new(NodeId(1), config, reader, vec![boot], &mut Rng::new(1), BEGIN).unwrap()
 }

@@ -130,6 +130,7 @@ fn process(id: NodeId, rng: &mut Rng, now: Mono) -> Process {
         hibernate_after: Duration::from_secs(3),
         log_bytes_kept: 1 << 20,
         balance_interval: Duration::from_secs(5),
+        apply_interval: Duration::ZERO,
     };
     let side = ConsensusSide::new(id, config, reader, vec![boot], rng, now).unwrap();
     Process { side, writer, handle, store, refusals: Vec::new(), proposed: 0, sequence: 0 }

@@ -309,6 +309,7 @@ fn consensus_config(id: NodeId, shape: &Shape, shards: u64) -> ConsensusConfig {
             ..consensus::Config::new(id)
         },
         hibernate_after: HIBERNATE_AFTER,
+        apply_interval: shape.apply_interval,
         log_bytes_kept: shape.log_bytes_kept * shards,
         balance_interval: BALANCE_INTERVAL,
     }

@@ -55,6 +55,8 @@ pub struct Shape {
     pub proxies: bool,
     /// The node that learns of new shards in the wrong order, if any.
     pub late_maps: Option<u64>,
+    /// See `node::ConsensusConfig`.
+    pub apply_interval: Duration,
     /// The faults that the messages of transactions trigger, if any.
     pub disruptions: Option<Focus>,
     /// A node makes a new data key after so many rounds of a log, and the first one turns encryption on; 0: nothing is encrypted.
@@ -124,6 +126,7 @@ impl Shape {
             zones: 0,
             proxies: false,
             late_maps: None,
+            apply_interval: Duration::ZERO,
             disruptions: None,
             key_rounds: 0,
             tables: None,
@@ -156,6 +159,7 @@ impl Shape {
             zones: 0,
             proxies: false,
             late_maps: None,
+            apply_interval: Duration::ZERO,
             disruptions: None,
             key_rounds: pick(rng, &[0, 0, 0, 0, 50, 400]),
             tables: None,

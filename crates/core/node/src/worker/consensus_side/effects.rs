@@ -7,6 +7,7 @@ use cluster::PeerMessage;
 use cluster::recovery::LogEnd;
 use consensus::{Entry, EntryKind, HardState, MembershipError, MessageKind, Persist, Ready, Role};
 use std::collections::VecDeque;
+use std::time::Duration;
 use stdx::{Mono, drain_all};
 use storage::Disk;
 use storage::log::Record;
@@ -19,6 +20,8 @@ pub(super) struct Round<'a> {
     pub shards: usize,
     pub records: &'a mut Vec<Record>,
     pub in_flight: &'a mut VecDeque<Write>,
+    /// See `ConsensusConfig`.
+    pub apply_interval: Duration,
     pub now: Mono,
     pub out: &'a mut Vec<ConsensusOutput>,
 }
@@ -43,6 +46,7 @@ impl<D: Disk + Clone> Slot<D> {
         }
         if let Some(last) = ready.committed.last() {
             (self.handed_out, self.active_at) = (last.index, round.now);
+            self.bulk.applied(round.apply_interval, round.now);
             for entry in ready.committed.iter().filter(|e| e.kind == EntryKind::Membership) {
                 self.apply_membership(entry, round.out);
                 may_continue = true;
@@ -125,6 +129,7 @@ impl<D: Disk + Clone> Slot<D> {
         }
         let nothing = records.len() == records_before;
         self.unwritten += bytes;
+        self.bulk.logged(bytes);
         self.persisting.push_back((persist.number, nothing, bytes));
         if nothing {
             self.release(round.now);

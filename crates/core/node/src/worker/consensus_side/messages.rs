@@ -2,7 +2,8 @@
 
 use super::{ConsensusSide, Slot};
 use crate::io::ConsensusOutput;
-use consensus::{Entry, EntryKind, Message, MessageKind, Role, StepError};
+use cluster::Layout;
+use consensus::{Entry, EntryKind, Message, MessageKind, Role, StepError, Urgency};
 use stdx::{Mono, ShardId};
 use storage::Disk;
 
@@ -28,7 +29,7 @@ impl<D: Disk + Clone> ConsensusSide<D> {
             }
             slot.active_at = now;
         }
-        slot.group.set_eager(slot.handle.is_eager(now));
+        slot.update_urgency(now);
         // Any other error means a stale or foreign message, whose loss Raft tolerates.
         if let Err(error @ (StepError::LogLost { .. } | StepError::LogFault(_))) = slot.group.step(message, now) {
             self.rebuild(shard, error.to_string(), now, out);
@@ -37,6 +38,18 @@ impl<D: Disk + Clone> ConsensusSide<D> {
 }
 
 impl<D: Disk + Clone> Slot<D> {
+    /// Tells the group how soon its committed entries are wanted. The cluster map is never deferred.
+    #[inline]
+    pub(super) fn update_urgency(&mut self, now: Mono) {
+        self.group.set_urgency(if self.handle.is_eager(now) {
+            Urgency::Eager
+        } else if self.bulk.is_open(now) && self.handle.layout != Layout::System {
+            Urgency::Deferred
+        } else {
+            Urgency::Normal
+        });
+    }
+
     /// Whether a message asks a hibernating follower to replace its leader. Without heartbeats it has no vote guard, so a node that
     /// only loses the leader's packets would win. The failure detector wakes the follower if the leader is gone.
     fn is_needless_campaign(&self, message: &Message) -> bool {

@@ -22,6 +22,7 @@ impl<D: Disk + Clone> ConsensusSide<D> {
                 }
                 continue;
             }
+            slot.update_urgency(now);
             slot.group.tick(now);
             slot.watch_catch_up(now);
             self.touched.insert(*shard);

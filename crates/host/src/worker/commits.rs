@@ -1,38 +1,10 @@
-//! When a follower's state thread is woken for committed entries.
-//!
-//! A wake-up and a round cost more than applying a small entry, and no write waits for a follower to apply. So while a leader
-//! keeps sending entries, they collect in the state thread's queue, and are applied together. Any other input takes them along,
-//! in order.
+//! Joins the commits that have queued up for a state thread, because a round costs more than applying a small entry.
 
 use consensus::Entry;
 use node::{StateEvent, StateInput};
-use std::time::Duration;
-use stdx::Mono;
 
-/// Entries are left in the queue for this long after a wake-up.
-const INTERVAL: Duration = Duration::from_millis(5);
-/// The payload that is worth a wake-up by itself.
+/// The payload that is worth a round by itself.
 const BYTES_MAX: usize = 256 << 10;
-
-/// The committed entries that wait in one state thread's queue without having woken it.
-#[derive(Debug, Default)]
-pub(super) struct Deferral {
-    until: Mono,
-    bytes: usize,
-}
-
-impl Deferral {
-    /// Whether these entries may wait too.
-    pub fn admits(&mut self, entries: &[Entry], now: Mono) -> bool {
-        self.bytes += payload(entries);
-        now < self.until && self.bytes < BYTES_MAX
-    }
-
-    /// The state thread is woken, and takes everything.
-    pub fn woken(&mut self, now: Mono) {
-        *self = Deferral { until: now + INTERVAL, bytes: 0 };
-    }
-}
 
 /// Joins committed entries of one shard that follow each other into one input, of about `BYTES_MAX` at most.
 #[inline]
@@ -66,18 +38,6 @@ mod tests {
 
     fn entry(index: u64, bytes: usize) -> Entry {
         Entry { term: 1, index, kind: EntryKind::Normal, data: vec![0; bytes].into() }
-    }
-
-    #[test]
-    fn entries_wait_for_the_interval_or_the_size() {
-        let (mut deferral, start) = (Deferral::default(), Mono(1));
-        assert!(!deferral.admits(&[entry(1, 10)], start), "the first entry after a pause");
-        deferral.woken(start);
-        assert!(deferral.admits(&[entry(2, 10)], start + INTERVAL / 2));
-        assert!(!deferral.admits(&[entry(3, 10)], start + INTERVAL));
-        deferral.woken(start);
-        assert!(deferral.admits(&[entry(4, BYTES_MAX / 2)], start));
-        assert!(!deferral.admits(&[entry(5, BYTES_MAX / 2)], start));
     }
 
     #[test]
