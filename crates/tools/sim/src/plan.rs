@@ -142,8 +142,15 @@ impl Plan {
     pub fn draw(seed: u64) -> Plan {
         let mut plan = Plan::draw_in_memory(seed);
         plan.draw_engine(seed);
+        plan.follow_seed_range(seed);
         plan.shape.log_bytes_kept = plan.shape.log_bytes_kept.max(atlas::log_bytes_min(&plan));
         plan
+    }
+
+    /// Turns on what only high seeds have, so that lower ones keep their histories.
+    pub(crate) fn follow_seed_range(&mut self, seed: u64) {
+        self.shape.late_maps = (seed >= FIRST_TABLE_SEED && seed % LATE_MAPS.0 == LATE_MAPS.1).then_some(3);
+        self.shape.apply_interval = if seed >= FIRST_BULK_SEED { APPLY_INTERVAL } else { Duration::ZERO };
     }
 
     /// The plan of a seed, without the choice of the engine.
@@ -183,10 +190,6 @@ impl Plan {
             plan.shape.zones = plan.shape.zones.max(1);
         }
         plan.shape.proxies = Rng::new(seed ^ PROXIES_STREAM).one_in(2);
-        plan.shape.late_maps = (seed >= FIRST_TABLE_SEED && seed % LATE_MAPS.0 == LATE_MAPS.1).then_some(3);
-        if seed >= FIRST_BULK_SEED {
-            plan.shape.apply_interval = APPLY_INTERVAL;
-        }
         // Leaders of earlier releases, and those of distant replicas, always have the long lease.
         plan.shape.shortens_lease = !seed.is_multiple_of(3);
         plan.faults.sort_by_key(|fault| fault.at);

@@ -73,7 +73,6 @@ impl Cluster {
             split_above: 0,
             merge_cold: false,
             proxies: true,
-            late_maps: None,
             ..drawn
         };
         let map = bootstrap(records(shape.nodes, shape.zones), shape.shards);

@@ -157,6 +157,7 @@ impl Layer {
             _ => leave_to_scenario(&mut plan),
         }
         plan.draw_engine(seed);
+        plan.follow_seed_range(seed);
         if self == Layer::Erasure {
             // Its checker searches the files.
             plan.shape.key_rounds = 0;
