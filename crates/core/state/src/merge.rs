@@ -17,6 +17,7 @@
 //! Not here: the sequencing of these steps (crate `node`).
 
 mod copy;
+mod moved_replies;
 
 pub use copy::{Receipt, Received, by_database, retire_after, sent};
 
@@ -32,6 +33,7 @@ use crate::subjects::Policy;
 use bytes::Bytes;
 use command::SlotRange;
 use copy::{RECEIVED_KEY, SENT_KEY};
+use moved_replies::MovedReplies;
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use stdx::ShardId;
@@ -52,6 +54,7 @@ pub fn merge_payload(view: &dyn View, slots: SlotRange, max_bytes: usize) -> Res
     // The payload begins with the keyspaces of the databases other than 0.
     let directory = databases[1..].iter().map(|(db, keyspace)| directory::record(*db, *keyspace));
     let (mut ops, mut bytes) = (Vec::from_iter(directory), 0);
+    let (mut stored, mut outcome) = (MovedReplies::default(), Ok(()));
     view.scan(&[], &end, &mut |key, value| {
         let moves = match slot_of_record(key) {
             Some(slot) => {
@@ -60,13 +63,18 @@ pub fn merge_payload(view: &dyn View, slots: SlotRange, max_bytes: usize) -> Res
             }
             None if replies::is_key(key) => {
                 bytes += key.len() + value.len();
-                true
+                match stored.admit(key, value) {
+                    Ok(moved) => ops.extend(moved.map(|value| Op::Put(Bytes::copy_from_slice(key), value))),
+                    Err(error) => outcome = Err(error),
+                }
+                false
             }
             None => [&records::system_key(System::NextVersion)[..], &BUDGET_KEY, &POLICY_KEY, &SENT_KEY].contains(&key),
         };
         ops.extend(moves.then(|| Op::Put(Bytes::copy_from_slice(key), value.clone())));
         if bytes > max_bytes { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
     })?;
+    outcome?;
     sites::visit_payload(view, slots, is_copied, &mut |key, value| {
         bytes += key.len() + value.len();
         ops.push(Op::Put(Bytes::copy_from_slice(key), value.clone()));
@@ -160,6 +168,7 @@ pub fn absorb(view: &dyn View, number: u32, held: SlotRange, payload: Batch) -> 
     let mut budget = Budget::read(view)?;
     let mut ops = [vec![split::hold(held)], close(number).ops, split::clear_given().ops].concat();
     let (mut policy, mut scripts, mut of_site) = (None, Vec::new(), Vec::new());
+    let mut stored = MovedReplies::beside(view)?;
     for op in payload.ops {
         let Op::Put(key, value) = op else { continue };
         if let Some((db, keyspace)) = directory::decode(&key, &value) {
@@ -183,7 +192,7 @@ pub fn absorb(view: &dyn View, number: u32, held: SlotRange, payload: Batch) -> 
         } else if key.first().is_some_and(|kind| sites::KINDS.contains(kind)) {
             of_site.push((key, value));
         } else if replies::is_key(&key) {
-            ops.push(Op::Put(replies::merged_key(&key, number), value));
+            ops.extend(stored.admit(&key, &value)?.map(|value| Op::Put(replies::merged_key(&key, number), value)));
         } else {
             let keyspace = own_keyspaces.get(databases.get(&keyspace_of_record(&key)).copied().unwrap_or(0));
             let is_span =
