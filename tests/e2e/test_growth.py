@@ -77,6 +77,19 @@ def test_a_namespace_grows_and_shrinks_under_load_and_kills():
         assert differing(expected, everything(system.nodes[2])) == []
 
 
+def test_resizes_do_not_multiply_the_stored_replies_of_forwarded_writes():
+    with Nodes({}).start() as system:
+        system.settle()
+        follower, value = system.nodes[system.wait_leader() - 1], b"v" * (4 * MIB)
+        with Connection(follower.redis) as client:
+            assert client.pipeline([("SET", A, value), ("GETDEL", A), ("SET", D, "kept")]) == ["OK", value, "OK"]
+        # If each round multiplied the reply by four, the last merge would not fit into a log entry.
+        for shards in (4, 1) * 4:
+            resize(follower, shards)
+        assert ask(follower.redis, "GET", D) == b"kept"
+        assert system.dead() == {}
+
+
 def test_a_node_is_ready_only_with_the_shards_that_it_has_missed():
     with Nodes(subjects.SETTINGS).start() as system:
         node, keys = system.nodes[0], (A, B, C, D)
