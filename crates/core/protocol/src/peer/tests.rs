@@ -521,7 +521,7 @@ fn malformed_bodies_are_errors() {
     };
     assert_eq!(malformed(4, b"x"), "1 bytes left over");
     assert_eq!(malformed(3, &[0xff, 0xff, 0xff, 0xff, 0x0f]), "input ends inside a value");
-    assert_eq!(malformed(1, &[0, 77]), "malformed value: kind of a Raft message");
+    assert_eq!(malformed(1, &[0, 77, 0]), "malformed value: kind of a Raft message");
     let deep = [&[9, 1][..], &[7, 1].repeat(40), &[5]].concat();
     assert_eq!(malformed(7, &deep), "malformed value: reply is nested too deeply");
     assert_eq!(malformed(6, &[0xff]), "input ends inside a value");
