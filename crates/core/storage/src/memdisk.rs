@@ -54,6 +54,8 @@ struct Data {
     /// The contents of unsynced sectors at the last sync; `None` for sectors that did not exist.
     unsynced: BTreeMap<usize, Option<Sector>>,
     durable_length: usize,
+    /// The sectors from the first to the last that the latest sync with any changes wrote.
+    last_synced: Range<usize>,
     handles: u32,
     /// Buffers for reuse in `unsynced`.
     spare: Vec<Sector>,
@@ -228,6 +230,14 @@ impl MemDisk {
         state.files.insert(id, Data { durable_length: bytes.len(), bytes, ..Data::default() });
     }
 
+    /// Whether the sector with this offset is among those of the file's latest synced write.
+    #[must_use]
+    pub fn is_in_last_sync(&self, name: &str, offset: usize) -> bool {
+        let state = self.shared.lock();
+        let data = state.names.get(name).and_then(|id| state.files.get(id));
+        data.is_some_and(|data| data.last_synced.contains(&(offset / SECTOR_BYTES)))
+    }
+
     /// Injects bit rot into one stored byte, synced or not. Returns whether the byte exists.
     pub fn rot(&self, name: &str, offset: u64, mask: u8) -> bool {
         let state = &mut *self.shared.lock();
@@ -336,6 +346,9 @@ impl Data {
     }
 
     fn sync(&mut self) {
+        if let (Some((first, _)), Some((last, _))) = (self.unsynced.first_key_value(), self.unsynced.last_key_value()) {
+            self.last_synced = *first..last + 1;
+        }
         let held = std::mem::take(&mut self.unsynced).into_values().flatten();
         self.spare.extend(held.take(SPARE_MAX.saturating_sub(self.spare.len())));
         self.durable_length = self.bytes.len();

@@ -89,9 +89,8 @@ impl<D: Disk> LogThread<D> {
             }
             let probes = !full && self.inbox().probe.load(Relaxed);
             if idle && (!marked || probes) {
-                // Proves to the next start that everything before was synced, and shows how long that takes.
-                marked = true;
-                now = self.persist(&mut WriteSet::default(), 0, now, &mut waiting, &mut full)?;
+                // The sync also shows how long the disk takes.
+                now = self.mark(!std::mem::replace(&mut marked, true), &mut waiting, &mut full)?;
             }
             let bytes_max = if full { RECLAIM_BYTES_FULL } else { RECLAIM_BYTES };
             if idle || rounds >= RECLAIM_ROUNDS || written >= bytes_max || now > reclaim_at {
@@ -106,7 +105,7 @@ impl<D: Disk> LogThread<D> {
                 self.watch_space(&mut full);
             }
             if stop {
-                return self.persist(&mut WriteSet::default(), 0, clock::now(), &mut waiting, &mut full).map(drop);
+                return self.mark(!marked, &mut waiting, &mut full).map(drop);
             }
         }
     }
@@ -154,6 +153,18 @@ impl<D: Disk> LogThread<D> {
             }
             now = clock::now();
         }
+    }
+
+    /// Syncs an empty round. After new records it proves to the next start that they were synced. Returns when the sync ended.
+    fn mark(&mut self, has_records: bool, waiting: &mut VecDeque<Batch>, full: &mut bool) -> Result<Mono, LogError> {
+        if has_records {
+            match self.timed(LogWriter::append_proof) {
+                Ok(()) => return self.sync(0),
+                Err(LogError::Full) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        self.persist(&mut WriteSet::default(), 0, clock::now(), waiting, full)
     }
 
     /// Returns when the sync ended.

@@ -162,7 +162,7 @@ impl Record {
 }
 
 /// Changes that become durable together or not at all. One without records writes a marker that proves to recovery that
-/// everything before it was synced: worth writing when the log goes idle and at shutdown.
+/// everything before it was synced: see [`LogWriter::append_proof`].
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct WriteSet {
     /// The changes in order.

@@ -18,6 +18,8 @@ use stdx::{ShardId, ShardMap};
 const CONTROL_SHARE: u32 = 8;
 /// The upper limit of that reserve.
 const CONTROL_BYTES_MAX: u32 = 1 << 20;
+/// The unit in which a disk loses or misdirects data.
+const BLOCK_BYTES: u32 = 4096;
 
 /// The writer's view of a shard's log, unsynced changes included.
 #[derive(Clone, Copy, Debug)]
@@ -141,6 +143,23 @@ impl<D: Disk> LogWriter<D> {
             }
         }
         self.write(mark)
+    }
+
+    /// Writes empty rounds until one begins in the next block of the disk. It proves to recovery that everything before was synced, even
+    /// if the block with the last records is lost. The rounds stop at the space that is kept for freeing.
+    ///
+    /// # Errors
+    /// As `append`.
+    pub fn append_proof(&mut self) -> Result<(), LogError> {
+        let (sequence, next_block) = (self.current.sequence, self.current.tail.next_multiple_of(BLOCK_BYTES));
+        loop {
+            let is_in_next_block = self.current.tail >= next_block;
+            self.append(&WriteSet::default())?;
+            let is_spacious = self.current.available_bytes() > self.control_bytes() || self.files.can_create();
+            if is_in_next_block || self.current.sequence != sequence || !is_spacious {
+                return Ok(());
+            }
+        }
     }
 
     /// Makes every appended round durable, then visible to readers.

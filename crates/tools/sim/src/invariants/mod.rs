@@ -191,6 +191,11 @@ impl Invariants {
         self.votes.recovered(node, recovered)
     }
 
+    /// The last write of a node's log was damaged at rest, which its next start cannot tell from a torn write.
+    pub fn last_write_damaged(&mut self, node: NodeId) {
+        self.votes.forget(node);
+    }
+
     /// Checks an action of a node. `leases` returns the current leader leases of a shard.
     ///
     /// # Errors

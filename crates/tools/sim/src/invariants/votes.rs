@@ -1,7 +1,7 @@
 //! A replica must not vote twice in a term. That seldom elects two leaders, so these rules find its causes:
 //!
 //! - A vote is durable before it leaves.
-//! - A restart keeps the durable term and vote.
+//! - A restart keeps the durable term and vote, unless the log's last write was damaged: see the [atlas](crate::atlas).
 //! - A replica that has lost its log votes only for the other voter of a pair.
 
 use super::{Broken, Recoveries};
@@ -35,6 +35,11 @@ impl Votes {
                 Record::Entries { .. } | Record::Start { .. } => {}
             }
         }
+    }
+
+    /// The node may have lost its latest ballots unnoticed.
+    pub fn forget(&mut self, node: NodeId) {
+        self.synced.retain(|(_, holder), _| *holder != node);
     }
 
     /// A process has started. Only a quarantined replica may have lost its ballot.

@@ -31,6 +31,19 @@ pub struct Disks {
     wrong: BTreeMap<usize, EngineFault>,
 }
 
+/// Damage to a log at rest.
+#[derive(Clone, Copy)]
+pub struct LogDamage {
+    /// It lies in the last synced write of its segment, so recovery may take it for a torn write.
+    pub looks_torn: bool,
+}
+
+impl LogDamage {
+    fn at(disk: &MemDisk, name: &str, offset: usize) -> LogDamage {
+        LogDamage { looks_torn: disk.is_in_last_sync(name, offset) }
+    }
+}
+
 /// A fault that ends, for either kind of engine.
 enum EngineFault {
     Memory(Fault),
@@ -117,24 +130,26 @@ impl Disks {
         }
     }
 
-    /// Changes a byte of a log segment. Whether there was one.
-    pub fn rot(&self, rng: &mut Rng) -> bool {
-        self.segment(rng)
-            .is_some_and(|(disk, name, length)| disk.rot(&name, rng.below(length.max(1)), 1 << rng.below(8)))
+    /// Changes a byte of a log segment, if there is one.
+    pub fn rot(&self, rng: &mut Rng) -> Option<LogDamage> {
+        let (disk, name, length) = self.segment(rng)?;
+        let offset = rng.below(length.max(1));
+        disk.rot(&name, offset, 1 << rng.below(8)).then(|| LogDamage::at(disk, &name, offset as usize))
     }
 
-    /// Copies a sector of a log segment over another, as a misdirected write does. Returns whether that changed anything.
-    pub fn misdirect(&self, rng: &mut Rng) -> bool {
-        let Some((disk, name, _)) = self.segment(rng) else { return false };
-        let Some(mut bytes) = disk.contents(&name) else { return false };
+    /// Copies a sector of a log segment over another, as a misdirected write does. `None` if that changed nothing.
+    pub fn misdirect(&self, rng: &mut Rng) -> Option<LogDamage> {
+        let (disk, name, _) = self.segment(rng)?;
+        let mut bytes = disk.contents(&name)?;
         let sectors = (bytes.len() / SECTOR_BYTES) as u64;
         let (from, to) = (rng.below(sectors) as usize * SECTOR_BYTES, rng.below(sectors) as usize * SECTOR_BYTES);
         if sectors == 0 || bytes[from..from + SECTOR_BYTES] == bytes[to..to + SECTOR_BYTES] {
-            return false;
+            return None;
         }
+        let damage = LogDamage::at(disk, &name, to);
         bytes.copy_within(from..from + SECTOR_BYTES, to);
         disk.set_contents(&name, bytes);
-        true
+        Some(damage)
     }
 
     /// Reads of one log segment fail until healed. Whether there was one.

@@ -262,20 +262,22 @@ impl World {
         }
         let Some(slot) = self.nodes.get_mut(&id) else { return };
         let mut rng = Rng::new(dice);
-        let done = match kind {
-            Kind::Rot => slot.disks.rot(&mut rng),
-            Kind::Misdirected => slot.disks.misdirect(&mut rng),
+        let looks_torn = match kind {
+            Kind::Rot => slot.disks.rot(&mut rng).map(|damage| damage.looks_torn),
+            Kind::Misdirected => slot.disks.misdirect(&mut rng).map(|damage| damage.looks_torn),
             _ => {
                 slot.disks = Disks::new(slot.disks.logs.len(), self.plan.shape.tables);
                 // The new disks count their failures from zero.
                 slot.faults_seen = 0;
-                true
+                Some(false)
             }
         };
-        if done {
-            self.counts.hit(kind);
-            self.note(format!("{}: on the disk of {id}", kind.name()));
+        let Some(looks_torn) = looks_torn else { return };
+        if looks_torn {
+            self.invariants.last_write_damaged(id);
         }
+        self.counts.hit(kind);
+        self.note(format!("{}: on the disk of {id}", kind.name()));
     }
 
     pub(super) fn resume(&mut self, id: NodeId) {

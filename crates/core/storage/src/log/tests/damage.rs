@@ -2,6 +2,7 @@
 
 use super::super::{Damage, LogError, Note};
 use super::{Log, Model, Open, Record, SEGMENT, WriteSet, entries, hard_state, open, options, shard, start, write};
+use crate::disk::Disk;
 use crate::memdisk::MemDisk;
 use std::collections::BTreeSet;
 use stdx::ShardId;
@@ -222,4 +223,29 @@ fn copy_one(disk: &MemDisk) -> MemDisk {
     let copy = MemDisk::new();
     copy.set_contents("00000001.log", disk.contents("00000001.log").unwrap());
     copy
+}
+
+#[test]
+fn an_idle_log_notices_the_loss_of_any_block_with_a_record() {
+    for size in [1, 3_000, 3_850, 3_900, 3_950, 9_000, 12_000] {
+        let (disk, mut model) = (MemDisk::new(), Model::default());
+        let (mut writer, _, _) = open(&disk);
+        for record in [entries(1, 1, 1, 1, size), hard_state(1, 2, 3, 1)] {
+            model.apply(&record);
+            write(&mut writer, vec![record]).unwrap();
+        }
+        writer.append_proof().and_then(|()| writer.sync()).unwrap();
+        let name = format!("{:08}.log", writer.current.sequence);
+        for block in (4096..writer.current.tail as usize).step_by(4096) {
+            let (damaged, mut bytes) = (MemDisk::new(), disk.contents(&name).unwrap());
+            disk.list().unwrap().iter().for_each(|name| damaged.set_contents(name, disk.contents(name).unwrap()));
+            bytes[block..block + 4096].fill(0);
+            damaged.set_contents(&name, bytes);
+            let (_, reader, recovered) = open(&damaged);
+            assert!(
+                !recovered.damaged.is_empty() || model.matches(&recovered, &reader),
+                "{size} bytes, block at {block}"
+            );
+        }
+    }
 }
