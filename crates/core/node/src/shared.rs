@@ -17,10 +17,10 @@ use crate::uses::Uses;
 use cluster::recovery::LogEnd;
 use cluster::{ClusterMap, Feature, Freshness, Layout, NamespaceId, Resource, SlotRange};
 use parking_lot::Mutex;
-use state::Env;
+use state::{Env, Formats};
 use std::sync::Arc;
 use std::sync::atomic::{
-    AtomicBool, AtomicU32, AtomicU64,
+    AtomicBool, AtomicU8, AtomicU32, AtomicU64,
     Ordering::{Acquire, Release},
 };
 use std::time::Duration;
@@ -83,10 +83,8 @@ pub struct ShardHandle {
     pub site_status: Mutex<Option<state::sites::Status>>,
     /// Some of its slots come from another shard.
     inherits: AtomicBool,
-    /// The cluster version allows `Feature::LargeValues`.
-    large_values: AtomicBool,
-    /// The cluster version allows `Feature::ExtendedFormats`.
-    extended_formats: AtomicBool,
+    /// The `Formats` that the cluster version allows.
+    formats: AtomicU8,
     /// See `ShardRecord::restored_index`; the largest number while the shard is hidden.
     restored_index: AtomicU64,
     /// The latest restore that sealed the shard and is known to be aborted.
@@ -105,6 +103,15 @@ pub struct ShardHandle {
     pub messages: RecentMessages,
     /// The last version of the cluster map that a peer announced before this node had it, and when.
     announced_map: Mutex<(u64, Mono)>,
+}
+
+fn formats_of(version: cluster::ClusterVersion) -> Formats {
+    let gates = [
+        (Feature::DetachedStrings, Formats::DetachedStrings),
+        (Feature::ExtendedFormats, Formats::Extended),
+        (Feature::LargeValues, Formats::LargeValues),
+    ];
+    gates.into_iter().find(|(gate, _)| version.allows(*gate)).map_or(Formats::Original, |(_, formats)| formats)
 }
 
 /// The terms in which this process knew the leader.
@@ -157,8 +164,7 @@ impl ShardHandle {
             has_confirmed_map: AtomicBool::new(false),
             site_status: Mutex::default(),
             inherits: AtomicBool::new(false),
-            large_values: AtomicBool::new(false),
-            extended_formats: AtomicBool::new(false),
+            formats: AtomicU8::new(Formats::Original as u8),
             restored_index: AtomicU64::new(0),
             aborted_restore: AtomicU64::new(0),
             storage_quota: StorageQuota::default(),
@@ -184,8 +190,7 @@ impl ShardHandle {
     pub(crate) fn describe(&self, extent: Extent, inherits: bool, map: &Arc<ClusterMap>) {
         self.inherits.store(inherits, Release);
         self.mapped_slots.store(u32::from(extent.slots.start) << 16 | u32::from(extent.slots.end), Release);
-        self.large_values.store(map.cluster_version.allows(Feature::LargeValues), Release);
-        self.extended_formats.store(map.cluster_version.allows(Feature::ExtendedFormats), Release);
+        self.formats.store(formats_of(map.cluster_version) as u8, Release);
         self.storage_quota.set(map.namespace_limit(self.namespace, Resource::Storage));
         // Whoever sees a merge in the extent also sees the map that has it.
         *self.map.lock() = Some(map.clone());
@@ -500,8 +505,7 @@ impl ShardHandle {
             layout,
             slots: self.slots_if_holding(held),
             resp3: resp >= 3,
-            large_values: self.large_values.load(Acquire),
-            extended_formats: self.extended_formats.load(Acquire),
+            formats: Formats::ALL[usize::from(self.formats.load(Acquire)) % Formats::ALL.len()],
             databases: state::DATABASES,
             storage_limit: self.storage_quota.limit(),
         }

@@ -3,15 +3,16 @@
 
 use crate::cross_shard::{self, Speculation};
 use crate::directory::Directory;
-use crate::env::{Env, Layout};
+use crate::env::{Env, Formats, Layout};
 use crate::eviction::{self, Accesses};
 use crate::notifications::Event;
-use crate::records::{self, Flags, Head, KeyBuf, Name, Record, Type};
+use crate::records::{self, Flags, Head, Home, KeyBuf, Name, Record, Type};
 use crate::reply::{Outcome, WRONG_TYPE, fail, fail_with};
 use crate::scripting::{Deadline, Scripts};
 use crate::sites::Journal;
 use crate::split;
 use crate::staging::Staging;
+use crate::strings::Detached;
 use crate::subjects::retention;
 use crate::wait::Wait;
 use bytes::Bytes;
@@ -165,7 +166,7 @@ impl<'a> Ctx<'a> {
 
     /// Fails if `more` bytes of effects would exceed the size limit of a log entry.
     pub(crate) fn check_entry_size(&self, more: usize) -> Outcome<()> {
-        let limit = if self.env.large_values { ENTRY_LIMIT_BYTES } else { OLD_ENTRY_LIMIT_BYTES };
+        let limit = if self.env.allows(Formats::LargeValues) { ENTRY_LIMIT_BYTES } else { OLD_ENTRY_LIMIT_BYTES };
         if self.effects_bytes() + more <= limit {
             return Ok(());
         }
@@ -398,7 +399,7 @@ impl Ctx<'_> {
         mut head: Head,
         body: &[&[u8]],
     ) -> Outcome<()> {
-        head.cap = head.cap.filter(|_| self.env.extended_formats);
+        head.cap = head.cap.filter(|_| self.env.allows(Formats::Extended));
         self.journal.stored(name);
         let staging = self.staging()?;
         index_expiry(staging, name, was_due_ms, head.due_ms());
@@ -488,13 +489,20 @@ impl Ctx<'_> {
         Ok(())
     }
 
+    /// Gives up the sub-records of a value, if it has any.
     #[inline]
-    fn discard(&mut self, name: &Name, record: &Record) -> Outcome<()> {
-        if let Some(home) = record.home()? {
-            eviction::discarded(self, name, record, None)?;
-            let prefix = records::sub_prefix(name.keyspace(), home.slot, home.version);
-            self.staging()?.put_garbage(records::garbage_collection(&prefix));
+    pub(crate) fn discard(&mut self, name: &Name, record: &Record) -> Outcome<()> {
+        record.home()?.map_or(Ok(()), |home| self.discard_parts(name, record, home))
+    }
+
+    fn discard_parts(&mut self, name: &Name, record: &Record, home: Home) -> Outcome<()> {
+        // A site's journal still reads an expired string after this.
+        if let Some(string) = Detached::decode(name, record)?.filter(|_| self.journal.is_off()) {
+            return string.delete(self);
         }
+        eviction::discarded(self, name, record, None)?;
+        let prefix = records::sub_prefix(name.keyspace(), home.slot, home.version);
+        self.staging()?.put_garbage(records::garbage_collection(&prefix));
         Ok(())
     }
 }

@@ -2,6 +2,7 @@
 
 use crate::ctx::{Ctx, EFFECTS_LIMIT_BYTES};
 use crate::directory::DATABASES_MAX;
+use crate::env::Formats;
 use crate::parse::{REPLY_ELEMENT_BYTES, ReplyMeter};
 use crate::reply::{BAD_DB, Outcome, Stop, fail, fail_with};
 use crate::{
@@ -118,7 +119,7 @@ const GUARDED_BYTES: usize = 1 << 20;
 /// the request; they are undone if they do not fit into a log entry.
 #[inline(never)]
 fn run_large(ctx: &mut Ctx<'_>, row: &Row, cmd: &Command) -> Outcome {
-    if !ctx.env.large_values {
+    if !ctx.env.allows(Formats::LargeValues) {
         cmd.check_keys(SHORT_NAME_BYTES).map_err(Stop::Reply)?;
     }
     // A script's commands are checked here one by one.

@@ -11,6 +11,27 @@ pub enum Layout {
     Sharded,
 }
 
+/// The record formats that every node of the cluster reads. Each includes those before it.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Formats {
+    /// Those of the first release.
+    Original,
+    /// Long keys and chunked strings (cluster version 15).
+    LargeValues,
+    /// Lists of several runs, and ordinals of hash fields (cluster version 25).
+    Extended,
+    /// Strings in one sub-record (cluster version 26).
+    DetachedStrings,
+}
+
+impl Formats {
+    /// In ascending order.
+    pub const ALL: [Formats; 4] =
+        [Formats::Original, Formats::LargeValues, Formats::Extended, Formats::DetachedStrings];
+    /// All that this release reads.
+    pub const LATEST: Formats = Formats::DetachedStrings;
+}
+
 /// The inputs of one evaluation besides state and randomness.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Env {
@@ -27,10 +48,8 @@ pub struct Env {
     pub slots: SlotRange,
     /// Whether the connection speaks RESP3: a few replies nest differently.
     pub resp3: bool,
-    /// Whether every node reads long keys and chunked strings (cluster version 15), so that they may be written.
-    pub large_values: bool,
-    /// Whether every node reads lists of several runs and ordinals of hash fields (cluster version 25), so that they may be written.
-    pub extended_formats: bool,
+    /// The formats that may be written.
+    pub formats: Formats,
     /// The databases that an argument may name. The connection's own database was checked by its node, whose setting may differ.
     pub databases: u16,
     /// The logical size at which this shard refuses to grow, if its namespace has a storage quota.
@@ -38,6 +57,12 @@ pub struct Env {
 }
 
 impl Env {
+    /// Whether these formats may be written.
+    #[must_use]
+    pub fn allows(&self, formats: Formats) -> bool {
+        self.formats >= formats
+    }
+
     /// Whether the shard is one of several in a co-located namespace.
     pub(crate) fn is_partial(&self) -> bool {
         self.slots != SlotRange::ALL
@@ -52,8 +77,7 @@ impl Env {
             layout,
             slots: SlotRange::ALL,
             resp3: false,
-            large_values: true,
-            extended_formats: true,
+            formats: Formats::LATEST,
             databases: crate::DATABASES,
             storage_limit: None,
         }

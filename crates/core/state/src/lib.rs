@@ -80,7 +80,7 @@ mod reply;
 pub use audit::AuditRecords;
 pub use awaited::Awaited;
 pub use directory::{DATABASES, DATABASES_MAX, Directory};
-pub use env::{Env, Layout};
+pub use env::{Env, Formats, Layout};
 pub use eviction::{
     Accesses, Budget, Candidates, OUT_OF_MEMORY, Others, Policy, Ration, Rule as EvictionRule,
     divide as divide_eviction,

@@ -6,6 +6,7 @@
 use crate::coordination::Document;
 use crate::ctx::Ctx;
 use crate::dispatch::{Row, led};
+use crate::env::Formats;
 use crate::reply::{Outcome, fail, fail_with};
 use access::Users;
 use command::{Command, Reply};
@@ -37,7 +38,7 @@ fn change(ctx: &mut Ctx<'_>, work: impl FnOnce(&mut Users) -> Result<Reply, acce
         Ok(reply) => reply,
         Err(refused) => return fail_with(refused.to_string()),
     };
-    if ctx.env.extended_formats {
+    if ctx.env.allows(Formats::Extended) {
         users.keep_landings(&before);
     } else if users.are_extended() {
         return fail("ERR this needs cluster version 25; see `polder cluster upgrade`");

@@ -30,7 +30,7 @@ impl Feature {
     pub const Resizes: Feature = Feature::Version25;
     /// Available namespaces and their sites.
     pub const Sites: Feature = Feature::Version25;
-    /// The records of `state::Env::extended_formats`, such as lists of several runs and ordinals of hash fields.
+    /// The records of `state::Formats::Extended`, such as lists of several runs and ordinals of hash fields.
     pub const ExtendedFormats: Feature = Feature::Version25;
     /// More than 16 databases.
     pub const ManyDatabases: Feature = Feature::Version25;
@@ -154,4 +154,6 @@ impl Feature {
     pub const OrderByKey: Feature = Feature::Version26;
     /// A transaction copies a large renamed collection in pages, before it prepares.
     pub const Transfers: Feature = Feature::Version26;
+    /// Strings in one sub-record. An earlier release would read them as chunked ones.
+    pub const DetachedStrings: Feature = Feature::Version26;
 }

@@ -58,7 +58,7 @@ impl AppliedState {
 
     pub fn env(&self, db: u16, resp: u8, wall: WallMs) -> Env {
         let env = self.handle.env_at(db, resp, self.handle.held(), self.time_ms(wall), self.applied.stamp_ms);
-        if env.extended_formats { Env { databases: self.databases, ..env } } else { env }
+        if env.allows(state::Formats::Extended) { Env { databases: self.databases, ..env } } else { env }
     }
 
     pub fn time_ms(&self, wall: WallMs) -> u64 {

@@ -88,7 +88,7 @@ fn operands(ctx: &mut Ctx<'_>, keys: &[Bytes]) -> Outcome<Vec<Value>> {
     for key in keys {
         let operand = Value::read(ctx, key)?.unwrap_or_default();
         match &operand {
-            Value::Plain(bytes) => held += bytes.len(),
+            Value::Plain(_) | Value::Detached(_) => held += operand.len(),
             Value::Chunked(chunked) => streamed += chunked.stored.clamp(chunked.len / SPARSE_COST, chunked.len),
         }
         if held > HELD_BYTES_MAX {
@@ -115,7 +115,7 @@ pub(super) fn bitop(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
         old.map_or(Ok(()), |old| ctx.remove(&name, &old))?;
         return Ok(Reply::Integer(0));
     }
-    if operands.iter().all(|operand| matches!(operand, Value::Plain(_))) {
+    if operands.iter().all(|operand| !matches!(operand, Value::Chunked(_))) {
         let mut result = operation.of(ctx, &operands, 0..len)?;
         result.resize(len, 0);
         strings::put(ctx, &name, old.as_ref(), edited(None), &result)?;
@@ -123,7 +123,7 @@ pub(super) fn bitop(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
         let pages = operation.pages(ctx, &operands, len)?;
         let mut result = Chunked::create(ctx, &name)?.resized(len);
         pages.into_iter().try_for_each(|(number, page)| result.add_page(ctx, number, &page))?;
-        ctx.replace(&name, old.as_ref(), Chunked::head(None), &[&result.encode()])?;
+        ctx.replace(&name, old.as_ref(), strings::spilled_head(None), &[&result.encode()])?;
     }
     ctx.notify(Event::string("set"), &name)?;
     Ok(Reply::Integer(len as i64))

@@ -52,7 +52,7 @@ pub(crate) use leases::Leases;
 pub(crate) use retention::{RetentionPass, enforce_retention};
 
 use crate::ctx::Ctx;
-use crate::env::Env;
+use crate::env::{Env, Formats};
 use crate::proposal::{Evaluated, LeaderContext, ProposalBuilder};
 use crate::records::coordination::{Head, Stored};
 use crate::reply::{Outcome, Stop};
@@ -293,7 +293,7 @@ pub fn validate(work: &Coordinate, limits: &Limits) -> Result<(), Error> {
 
 /// Checks a request's form, the quota and the caller's permissions. Returns the keyspace's head.
 fn check(ctx: &mut Ctx<'_>, limits: &Limits, caller: Option<&Caller>, work: &Coordinate) -> Outcome<Head> {
-    if !ctx.env.large_values {
+    if !ctx.env.allows(Formats::LargeValues) {
         lengths::check(work).or_else(refuse)?;
     }
     validate(work, limits).or_else(refuse)?;

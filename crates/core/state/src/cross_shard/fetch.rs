@@ -7,6 +7,7 @@ use crate::env::Env;
 use crate::proposal::{LeaderContext, ProposalBuilder};
 use crate::records::{self, Kind, Name, Record, Type, in_keyspace, keyspace_of_record};
 use crate::reply::Outcome;
+use crate::strings::Detached;
 use crate::{eviction, hashes, keys};
 use bytes::Bytes;
 use command::{Reply, glob};
@@ -183,17 +184,25 @@ impl Records {
         if is_changed {
             value = ctx.get(name.record())?;
         }
+        let mut fragment = None;
         if let Some(value) = &mut value {
             let record = Record::decode(value)?;
             self.due_ms = self.due_ms.into_iter().chain(record.head.due_ms()).min();
             if !has_value && record.head.kind == Type::String && record.home()?.is_none() {
                 *value = without_body(value)?;
             }
+            // This spares the run a round trip.
+            if has_value && let Some(string) = Detached::decode(name, &record)? {
+                fragment = Some((ctx.get(string.key())?, string));
+            }
         }
         if value.is_none() && ctx.staging()?.awaited.has(key.db(), &key.name) {
             self.awaited.push(key.clone());
         }
         self.add(name.record(), key.db(), value);
+        if let Some((value, string)) = fragment {
+            self.add(string.key(), key.db(), value);
+        }
         Ok(())
     }
 

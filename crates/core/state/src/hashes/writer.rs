@@ -5,7 +5,7 @@ use super::schedule::Schedule;
 use super::stored::Stored;
 use super::{InlinePairs, LISTPACK_ENTRIES_MAX, LISTPACK_VALUE_MAX, order};
 use crate::ctx::{Ctx, owned};
-use crate::env::Env;
+use crate::env::{Env, Formats};
 use crate::inline::Item;
 use crate::members::{Spilled, check_member};
 use crate::notifications::Event;
@@ -168,7 +168,7 @@ impl Writer {
         let Body::Inline(pairs) = &self.body else { return Ok(()) };
         let home = self.key.new_home(ctx)?;
         let (mut spilled, mut schedule) = (Spilled::new(&self.key.name, home, 0), Schedule::new(&self.key.name, home));
-        self.next_ordinal = (ctx.env.extended_formats && !self.grew).then_some(0);
+        self.next_ordinal = (ctx.env.allows(Formats::Extended) && !self.grew).then_some(0);
         for pair in pairs.items()? {
             put_field(ctx, &mut spilled, &mut schedule, &mut self.next_ordinal, (pair.name, pair.value, None))?;
         }

@@ -2,7 +2,8 @@
 //! move between servers as plain values.
 //!
 //! PFCOUNT is a read, so it cannot cache its result as Redis does. Instead, a write stores the count in the header of any value that
-//! is too long to count quickly. PFADD changes registers in place; the commands on several keys decode all of them.
+//! is too long to count quickly. PFADD changes registers in place, and logs only the changed bytes of a dense value. The commands on
+//! several keys decode all registers.
 //!
 //! Invariant: a `Sketch` has exactly `REGISTERS` registers, each below 64. Clients can write any string, so decoding
 //! validates the value.
@@ -33,18 +34,19 @@ pub(crate) const ROWS: &[Row] =
 struct Writer {
     name: Name,
     old: Option<Record>,
+    old_value: Bytes,
     sketch: Sketch,
 }
 
 impl Writer {
     /// The HyperLogLog under `user`, empty if the key is absent.
     fn open(ctx: &mut Ctx<'_>, user: &[u8]) -> Outcome<Writer> {
-        let (name, old, value) = open(ctx, user)?;
-        Ok(Writer { name, old, sketch: Sketch::decode(&value)? })
+        let (name, old, old_value) = open(ctx, user)?;
+        Ok(Writer { name, old, sketch: Sketch::decode(&old_value)?, old_value })
     }
 
     fn commit(&self, ctx: &mut Ctx<'_>) -> Outcome<()> {
-        store(ctx, &self.name, self.old.as_ref(), &self.sketch.encode())
+        store(ctx, &self.name, self.old.as_ref(), (&self.old_value, &self.sketch.encode()))
     }
 }
 
@@ -56,8 +58,8 @@ fn open(ctx: &mut Ctx<'_>, user: &[u8]) -> Outcome<(Name, Option<Record>, Bytes)
     Ok((name, old, value))
 }
 
-fn store(ctx: &mut Ctx<'_>, name: &Name, old: Option<&Record>, value: &[u8]) -> Outcome<()> {
-    ctx.replace(name, old, edited(old.and_then(|old| old.head.expire_ms)), &[value])
+fn store(ctx: &mut Ctx<'_>, name: &Name, old: Option<&Record>, change: (&[u8], &[u8])) -> Outcome<()> {
+    strings::put_changed(ctx, name, old, edited(old.and_then(|old| old.head.expire_ms)), change)
 }
 
 fn pfadd(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
@@ -66,7 +68,7 @@ fn pfadd(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     if raised.is_none() && old.is_some() {
         return Ok(Reply::Integer(0));
     }
-    store(ctx, &name, old.as_ref(), raised.as_deref().unwrap_or(&value))?;
+    store(ctx, &name, old.as_ref(), (&value, raised.as_deref().unwrap_or(&value)))?;
     ctx.notify(Event::string("pfadd"), &name)?;
     Ok(Reply::Integer(1))
 }

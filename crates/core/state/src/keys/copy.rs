@@ -9,7 +9,7 @@ use crate::parse::is;
 use crate::records::{self, Head, Home, Name, Record, Type};
 use crate::reply::{NO_SUCH_KEY, Outcome, SAME_OBJECT, SYNTAX, Stop, fail};
 use crate::streams;
-use crate::strings::Chunked;
+use crate::strings;
 use bytes::Bytes;
 use command::{Command, MAX_VALUE_BYTES, Reply};
 use std::ops::ControlFlow;
@@ -131,9 +131,9 @@ fn duplicate(ctx: &mut Ctx<'_>, from: &Name, record: &Record, to: &Name, target:
         return ctx.replace(to, target, record.head, &[&record.body]);
     };
     let source = records::sub_prefix(from.keyspace(), home.slot, home.version);
-    let limit = match Chunked::decode(from, record)? {
-        Some(string) => {
-            ctx.check_entry_size(string.stored)?;
+    let limit = match strings::stored_bytes(record)? {
+        Some(stored) => {
+            ctx.check_entry_size(stored)?;
             usize::MAX
         }
         None => COPY_LIMIT_BYTES,

@@ -54,13 +54,7 @@ impl Condition {
 
 /// Gives an existing key another expiry, or none.
 pub(crate) fn change_expiry(ctx: &mut Ctx<'_>, name: &Name, old: &Record, expire_ms: Option<u64>) -> Outcome<()> {
-    match strings::spill_for_renewal(ctx, name, old)? {
-        Some(chunked) => {
-            let head = Head { cap: old.head.cap, ..strings::Chunked::head(expire_ms) };
-            ctx.update(name, Some(old), head, &[&chunked.encode()])
-        }
-        None => ctx.update(name, Some(old), Head { expire_ms, ..old.head }, &[&old.body]),
-    }
+    strings::put_head(ctx, name, old, Head { expire_ms, ..old.head })
 }
 
 /// Sets an expiry at `base_ms` plus the argument in units of `unit_ms`; a time that has passed deletes the key.

@@ -5,7 +5,7 @@ use crate::eviction::{self, Usage};
 use crate::parse::{int_arg, integer, is};
 use crate::records::{self, Flags, Name, Record, Type};
 use crate::reply::{Outcome, SYNTAX, fail};
-use crate::strings::Chunked;
+use crate::strings;
 use crate::{hashes, lists, sets, streams, zsets};
 use command::{Command, Reply};
 use std::ops::ControlFlow;
@@ -107,8 +107,8 @@ pub(super) fn memory_usage(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
 /// About how many bytes the sub-records of a key take.
 pub(crate) fn parts_bytes(ctx: &Ctx<'_>, name: &Name, record: &Record, samples: usize) -> Outcome<u64> {
     let Some(home) = record.home()? else { return Ok(0) };
-    if let Some(string) = Chunked::decode(name, record)? {
-        return Ok(string.stored as u64);
+    if let Some(stored) = strings::stored_bytes(record)? {
+        return Ok(stored as u64);
     }
     let (start, end) = records::collection_range(&records::sub_prefix(name.keyspace(), home.slot, home.version));
     let (mut read, mut bytes) = (0, 0);

@@ -3,6 +3,7 @@
 use super::runs::Runs;
 use super::{Side, Spilled};
 use crate::ctx::{Ctx, EFFECT_BYTES, EFFECTS_LIMIT_BYTES, owned};
+use crate::env::Formats;
 use crate::records::damaged;
 use crate::reply::{EFFECTS_TOO_LARGE, Outcome, fail};
 use bytes::Bytes;
@@ -100,7 +101,7 @@ impl Spilled {
     /// Whether to shift `moved` elements rather than split a run.
     fn shifts(&self, ctx: &Ctx<'_>, moved: u64) -> bool {
         let is_cheap = moved <= SHIFTED_MAX && moved * (self.bytes / self.len().max(1)) <= SHIFTED_BYTES_MAX;
-        self.runs.is_dense() && (is_cheap || !ctx.env.extended_formats)
+        self.runs.is_dense() && (is_cheap || !ctx.env.allows(Formats::Extended))
     }
 
     /// Adopts `runs`, a subset of the current indexes. If there are too many, the shortest neighbours move to unused indexes.

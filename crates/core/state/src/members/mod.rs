@@ -9,7 +9,7 @@ mod replicate;
 mod scan;
 
 use crate::ctx::Ctx;
-use crate::env::Env;
+use crate::env::{Env, Formats};
 use crate::packed::take_varint;
 use crate::parse::ReplyMeter;
 use crate::records::{self, Home, KeyBuf, Name, Part, Record, damaged, successor};
@@ -159,6 +159,6 @@ pub(crate) fn check_name(env: Env, what: &str, name: &[u8]) -> Outcome<()> {
 }
 
 fn check_length(env: Env, what: &str, name: &[u8], limit: usize) -> Outcome<()> {
-    let limit = if env.large_values { limit } else { SHORT_NAME_BYTES };
+    let limit = if env.allows(Formats::LargeValues) { limit } else { SHORT_NAME_BYTES };
     if name.len() <= limit { Ok(()) } else { fail_with(format!("ERR {what} exceeds the limit of {limit} bytes")) }
 }

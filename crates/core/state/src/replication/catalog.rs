@@ -163,10 +163,12 @@ fn rename(keys: &[(Name, Option<Record>)], earlier: &[Option<Collection>], out: 
 fn write(mut change: Change<'_>, groups: &mut KnownGroups, out: &mut Commands) -> Translated {
     let (key, head) = (change.name.user(), change.new.head);
     let expiry = head.expire_ms.map(|at| at.to_string());
-    if head.kind == Type::String && change.new.home()?.is_none() {
+    if head.kind == Type::String
+        && let Some(value) = strings::whole_value(change)?
+    {
         match expiry {
-            Some(at) => out.push(&[b"SET", key, &change.new.body, b"PXAT", at.as_bytes()]),
-            None => out.push(&[b"SET", key, &change.new.body]),
+            Some(at) => out.push(&[b"SET", key, &value, b"PXAT", at.as_bytes()]),
+            None => out.push(&[b"SET", key, &value]),
         }
         return Ok(());
     }

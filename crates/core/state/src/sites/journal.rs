@@ -65,6 +65,10 @@ impl Edit {
 }
 
 impl Journal {
+    pub(crate) fn is_off(&self) -> bool {
+        matches!(self, Journal::Off)
+    }
+
     pub(crate) fn is_recording(&self) -> bool {
         matches!(self, Journal::Recording(_))
     }

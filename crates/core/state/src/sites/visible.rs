@@ -4,7 +4,7 @@ use super::Journal;
 use super::cells::{KeyCells, Member};
 use super::records::{COLLECTIONS, TAGS};
 use crate::ctx::{Ctx, string_head};
-use crate::env::Env;
+use crate::env::{Env, Formats};
 use crate::members::{Members, Pair, VisitMember};
 use crate::notifications::Event;
 use crate::records::privacy::Tag;
@@ -22,7 +22,7 @@ pub(super) fn show(ctx: &mut Ctx<'_>, cells: &KeyCells, changed: Vec<Member>) ->
     }
     let (env, journal) = (ctx.env, std::mem::replace(&mut ctx.journal, Journal::Merging));
     // At time 0 no writer deletes an expired key, whose deadline another site may have renewed.
-    ctx.env = Env { db: cells.place.db() as u16, now_ms: 0, large_values: true, extended_formats: true, ..env };
+    ctx.env = Env { db: cells.place.db() as u16, now_ms: 0, formats: Formats::Extended, ..env };
     let shown = if cells.place.db() >= TAGS { show_tag(ctx, cells) } else { show_key(ctx, cells, changed, env.now_ms) };
     (ctx.env, ctx.journal) = (env, journal);
     shown

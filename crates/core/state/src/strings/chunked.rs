@@ -15,12 +15,12 @@
 //! - A string has chunk records only if `patched` is set.
 //! - An all-zero page has no record. An all-zero chunk has a record only if its page has one.
 
+use super::spilled::{Form, Header};
 use crate::ctx::{Ctx, owned};
-use crate::records::{self, Flags, Head, Home, KeyBuf, Name, Part, Record, Type, damaged};
+use crate::records::{self, Home, KeyBuf, Name, Part};
 use crate::reply::Outcome;
 use bytes::Bytes;
 use std::ops::{ControlFlow, Range};
-use stdx::codec::{DecodeError, Put, Reader};
 
 /// Bytes of a page. Persisted.
 pub(crate) const PAGE_BYTES: usize = 8 * 1024;
@@ -104,26 +104,13 @@ impl Chunked {
         Chunked { home, prefix, len: 0, stored: 0, patched: false }
     }
 
-    /// Decodes a META record; `None` for a plain string or another type.
-    pub(crate) fn decode(name: &Name, record: &Record) -> Outcome<Option<Chunked>> {
-        let Some(home) = record.home()?.filter(|_| record.head.kind == Type::String) else { return Ok(None) };
-        let mut body = Reader::new(record.body.slice(Home::LEN..));
-        let mut read = || Ok::<_, DecodeError>((body.varint()? as usize, body.varint()? as usize, body.u8()? != 0));
-        let (len, stored, patched) = read().map_err(|_| damaged("a chunked string without its length"))?;
-        Ok(Some(Chunked { len, stored, patched, ..Chunked::at(name, home) }))
+    pub(super) fn of(name: &Name, Header { home, len, stored, form }: Header) -> Chunked {
+        Chunked { len, stored, patched: form == Form::Chunks, ..Chunked::at(name, home) }
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {
-        let mut out = Vec::with_capacity(Home::LEN + 12);
-        out.extend_from_slice(&self.home.encode());
-        out.put_varint(self.len as u64);
-        out.put_varint(self.stored as u64);
-        out.put_u8(self.patched.into());
-        out
-    }
-
-    pub(crate) fn head(expire_ms: Option<u64>) -> Head {
-        Head::new(Type::String, Flags::SPILLED.with(Flags::GREW), expire_ms)
+        let form = if self.patched { Form::Chunks } else { Form::Pages };
+        Header { home: self.home, len: self.len, stored: self.stored, form }.encode(&[])
     }
 
     fn key(&self, number: usize) -> KeyBuf {

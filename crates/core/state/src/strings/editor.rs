@@ -1,31 +1,16 @@
 //! Changing parts of a string: open, grow, write, commit.
 
 use super::chunked::Chunked;
-use super::{edited, max_len, open_string};
+use super::{Value, edited, max_len, open_string, spilled_head};
 use crate::ctx::Ctx;
+use crate::env::Formats;
 use crate::notifications::Event;
-use crate::records::{Flags, Name, Record, Type};
+use crate::records::{Name, Record};
 use crate::reply::{Outcome, STRING_TOO_LONG, fail};
 use std::ops::Range;
 
-/// Largest edited or renewed string that stays in the META record, where each change logs all of it.
+/// Largest edited string that stays in the META record, where each change logs all of it.
 const PLAIN_BYTES_MAX: usize = 4 * 1024;
-
-/// Moves a large plain string into pages when its expiry is about to change again, so that later changes write only the META record.
-/// The caller writes that record. `None` if the key stays as it is:
-/// - The first expiry is often the only one, and a plain string is cheaper to read.
-/// - A HyperLogLog has `GREW`, and its next PFADD would make it plain again.
-/// - A transaction across shards needs another round trip for the pages, and a site sends the whole string anyway.
-pub(crate) fn spill_for_renewal(ctx: &mut Ctx<'_>, name: &Name, old: &Record) -> Outcome<Option<Chunked>> {
-    let is_large = old.head.kind == Type::String && old.head.flags == Flags::NONE && old.body.len() > PLAIN_BYTES_MAX;
-    let is_local = !ctx.env.is_partial() && ctx.speculation.is_none() && !ctx.journal.is_recording();
-    if !(is_large && is_local && old.head.expire_ms.is_some() && ctx.env.large_values) {
-        return Ok(None);
-    }
-    let mut chunked = Chunked::create(ctx, name)?;
-    chunked.overwrite(ctx, &old.body)?;
-    Ok(Some(chunked))
-}
 
 /// A string that is being changed. Its META record is written by `commit`.
 pub(crate) struct Editor {
@@ -33,6 +18,8 @@ pub(crate) struct Editor {
     old: Option<Record>,
     body: Body,
     old_len: usize,
+    /// Whether the old value has a fragment, which the new one does not use.
+    is_detached: bool,
     changed: bool,
 }
 
@@ -49,30 +36,30 @@ impl Editor {
         Editor::of(ctx, name, old, len)
     }
 
-    /// As `open`, for a key that was already looked up. A large plain string is converted to the chunked form.
+    /// As `open`, for a key that was already looked up. A large string is converted to the chunked form.
     pub(crate) fn of(ctx: &mut Ctx<'_>, name: Name, old: Option<Record>, len: usize) -> Outcome<Editor> {
-        let chunked = old.as_ref().map(|old| Chunked::decode(&name, old)).transpose()?.flatten();
-        let plain = old.as_ref().map_or(&[][..], |old| &old.body);
-        let old_len = chunked.as_ref().map_or(plain.len(), |chunked| chunked.len);
+        let value = old.clone().map(|old| Value::of(&name, old)).transpose()?.unwrap_or_default();
+        let (old_len, is_detached) = (value.len(), matches!(value, Value::Detached(_)));
         if len > max_len(ctx.env).max(old_len) {
             return fail(STRING_TOO_LONG);
         }
         let len = len.max(old_len);
-        let body = match chunked {
-            Some(chunked) => Body::Chunked(chunked.resized(len)),
-            None if len > PLAIN_BYTES_MAX && ctx.env.large_values => {
+        let body = match value {
+            Value::Chunked(chunked) => Body::Chunked(chunked.resized(len)),
+            whole if len > PLAIN_BYTES_MAX && ctx.env.allows(Formats::LargeValues) => {
+                let bytes = whole.into_bytes(ctx)?;
                 let mut chunked = Chunked::create(ctx, &name)?;
-                chunked.overwrite(ctx, plain)?;
+                chunked.overwrite(ctx, &bytes)?;
                 Body::Chunked(chunked.resized(len))
             }
-            None => {
+            whole => {
                 let mut bytes = Vec::with_capacity(len);
-                bytes.extend_from_slice(plain);
+                bytes.extend_from_slice(&whole.into_bytes(ctx)?);
                 bytes.resize(len, 0);
                 Body::Plain(bytes)
             }
         };
-        Ok(Editor { name, old, body, old_len, changed: len > old_len })
+        Ok(Editor { name, old, body, old_len, is_detached, changed: len > old_len })
     }
 
     /// Writes `patch` at an offset, inside the string. That counts as a change even if the bytes were the same.
@@ -105,7 +92,7 @@ impl Editor {
 
     /// Writes the META record, and publishes `event` if the string changed.
     pub(crate) fn commit(self, ctx: &mut Ctx<'_>, event: Event) -> Outcome<()> {
-        let Editor { name, old, body, mut changed, .. } = self;
+        let Editor { name, old, body, is_detached, mut changed, .. } = self;
         let expire_ms = old.as_ref().and_then(|old| old.head.expire_ms);
         let (head, body) = match body {
             Body::Plain(bytes) => {
@@ -115,8 +102,11 @@ impl Editor {
                 }
                 (edited(expire_ms), bytes)
             }
-            Body::Chunked(chunked) => (Chunked::head(expire_ms), chunked.encode()),
+            Body::Chunked(chunked) => (spilled_head(expire_ms), chunked.encode()),
         };
+        if let Some(old) = old.as_ref().filter(|_| is_detached) {
+            ctx.discard(&name, old)?;
+        }
         if old.as_ref().is_none_or(|old| old.head != head || old.body != body) {
             ctx.update(&name, old.as_ref(), head, &[&body])?;
         } else if changed {

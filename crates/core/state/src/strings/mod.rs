@@ -1,30 +1,38 @@
-//! Strings. A small one is kept whole in its META record, a large one in sub-records (`chunked`).
+//! Strings. A small one is plain: it lies in its META record. A larger one that was written whole is `detached` into one sub-record. One
+//! that is very large, or edited in place, is `chunked` into many.
 //!
-//! Invariant: a string is chunked if and only if its head has `SPILLED`. Below cluster version 15, no string becomes chunked.
+//! Invariant: a string is plain unless its head has `SPILLED`. Below cluster version 15, no string becomes chunked, and below 26 none
+//! becomes detached.
 
 mod chunked;
 mod condition;
 mod counter;
+mod detached;
 mod editor;
 mod lcs;
 mod many;
 mod range;
 mod replicate;
 mod set;
+mod spilled;
 mod value;
+mod whole;
 
 use crate::ctx::{Ctx, string_head};
 use crate::dispatch::{Row, reads, writes};
-use crate::env::Env;
+use crate::env::{Env, Formats};
 use crate::notifications::Event;
 use crate::records::{Flags, Head, Name, Record, Type};
 use crate::reply::{Outcome, WRONG_TYPE, fail};
 use command::{Command, MAX_STRING_BYTES, MAX_VALUE_BYTES, Reply};
 
 pub(crate) use chunked::{Chunked, PAGE_BYTES, trimmed};
-pub(crate) use editor::{Editor, spill_for_renewal};
-pub(crate) use replicate::{has_shrunk, replicate};
-pub(crate) use value::{Value, load, put, read};
+pub(crate) use detached::Detached;
+pub(crate) use editor::Editor;
+pub(crate) use replicate::{has_shrunk, replicate, whole_value};
+pub(crate) use spilled::{spilled_head, stored_bytes};
+pub(crate) use value::{Value, load, read};
+pub(crate) use whole::{put, put_changed, put_head};
 
 pub(crate) const ROWS: &[Row] = &[
     reads("get", get),
@@ -91,5 +99,5 @@ pub(crate) fn edited(expire_ms: Option<u64>) -> Head {
 
 /// The longest string, in bytes.
 pub(crate) fn max_len(env: Env) -> usize {
-    if env.large_values { MAX_STRING_BYTES } else { MAX_VALUE_BYTES }
+    if env.allows(Formats::LargeValues) { MAX_STRING_BYTES } else { MAX_VALUE_BYTES }
 }

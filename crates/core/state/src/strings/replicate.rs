@@ -1,23 +1,56 @@
-//! The commands that repeat a change of a chunked string on a [replica](crate::replication).
+//! The commands that repeat a change of a string on a [replica](crate::replication).
 
 use super::chunked::{Chunked, PAGE_BYTES, fragment_range};
-use crate::records::{Part, Record};
+use super::{Detached, Value};
+use crate::records::Part;
 use crate::replication::{Change, Commands, Discontinuity, Translated};
+use bytes::Bytes;
 
-fn len(change: Change<'_>, record: Option<&Record>) -> Result<usize, Discontinuity> {
-    let chunked = record.map(|record| Chunked::decode(change.name, record)).transpose()?;
-    Ok(chunked.flatten().map_or(0, |chunked| chunked.len))
+/// The string before and after the change.
+fn values(change: Change<'_>) -> Result<(Value, Value), Discontinuity> {
+    let old = change.old.map(|old| Value::of(change.name, old.clone())).transpose()?;
+    Ok((old.unwrap_or_default(), Value::of(change.name, change.new.clone())?))
+}
+
+/// The new value, if the entry has it in one record.
+pub(crate) fn whole_value(change: Change<'_>) -> Result<Option<Bytes>, Discontinuity> {
+    let fragment = change.parts.of(Part::Fragment).find_map(|(_, value)| value);
+    Ok(match (Value::of(change.name, change.new.clone())?, fragment) {
+        (Value::Plain(bytes), _) => Some(bytes),
+        (Value::Detached(string), Some(fragment)) => Some(string.slice_of(fragment, 0..string.len())?),
+        _ => None,
+    })
 }
 
 /// Whether the string has become shorter. It was then written whole, and a replica must start from nothing.
 pub(crate) fn has_shrunk(change: Change<'_>) -> Result<bool, Discontinuity> {
-    Ok(len(change, Some(change.new))? < len(change, change.old)?)
+    values(change).map(|(old, new)| new.len() < old.len())
 }
 
+/// Repeats a change that has no [`whole_value`].
 pub(crate) fn replicate(change: Change<'_>, out: &mut Commands) -> Translated {
-    let (key, old_len, new_len) = (change.name.user(), len(change, change.old)?, len(change, Some(change.new))?);
+    match values(change)? {
+        (Value::Detached(old), Value::Detached(new)) => {
+            replicate_patches(change.name.user(), &old, &new, out);
+            Ok(())
+        }
+        (old, Value::Chunked(new)) => replicate_chunks(change, old.len(), &new, out),
+        _ => Err(Discontinuity::Rewritten),
+    }
+}
+
+fn replicate_patches(key: &[u8], old: &Detached, new: &Detached, out: &mut Commands) {
+    let known = Vec::from_iter(old.patches());
+    let added = Vec::from_iter(new.patches().filter(|patch| known.binary_search(patch).is_err()));
+    for run in added.chunk_by(|(at, _), (next, _)| at + 1 == *next) {
+        let bytes = Vec::from_iter(run.iter().map(|(_, byte)| *byte));
+        out.push(&[b"SETRANGE", key, run[0].0.to_string().as_bytes(), &bytes]);
+    }
+}
+
+fn replicate_chunks(change: Change<'_>, old_len: usize, chunked: &Chunked, out: &mut Commands) -> Translated {
+    let (key, new_len) = (change.name.user(), chunked.len);
     if change.old.is_none() {
-        let chunked = Chunked::decode(change.name, change.new)?.ok_or(Discontinuity::Rewritten)?;
         let fragments = change.parts.of(Part::Fragment).filter_map(|(_, value)| value);
         if fragments.map(|value| chunked.record_bytes(value)).sum::<usize>() != chunked.stored {
             return Err(Discontinuity::Rewritten);

@@ -1,19 +1,19 @@
-//! Reading and replacing a string in either of its forms.
+//! Reading a string in any of its forms.
 
 use super::chunked::{Chunked, Visit};
+use super::detached::Detached;
+use super::spilled::{Form, Header};
 use crate::ctx::{Ctx, typed};
-use crate::records::{Flags, Head, Name, Record, Type};
+use crate::records::{Flags, Name, Record, Type};
 use crate::reply::Outcome;
 use bytes::Bytes;
 use std::ops::{ControlFlow, Range};
-
-/// Largest value that `put` keeps in the META record: one lookup reads it, and the cache shares it with replies.
-const PLAIN_BYTES_MAX: usize = 1 << 20;
 
 /// The value of a string key.
 #[derive(Clone, Debug)]
 pub(crate) enum Value {
     Plain(Bytes),
+    Detached(Detached),
     Chunked(Chunked),
 }
 
@@ -27,7 +27,13 @@ impl Value {
     /// The string in a record; `WRONGTYPE` for another type.
     pub(crate) fn of(name: &Name, record: Record) -> Outcome<Value> {
         let record = typed(record, Type::String)?;
-        Ok(Chunked::decode(name, &record)?.map_or(Value::Plain(record.body), Value::Chunked))
+        Ok(match Header::decode(&record)? {
+            None => Value::Plain(record.body),
+            Some((Header { home, len, form: Form::Detached, .. }, patches)) => {
+                Value::Detached(Detached::new(name, home, len, patches))
+            }
+            Some((header, _)) => Value::Chunked(Chunked::of(name, header)),
+        })
     }
 
     /// The string under a key of the connection's database.
@@ -39,6 +45,7 @@ impl Value {
     pub(crate) fn len(&self) -> usize {
         match self {
             Value::Plain(bytes) => bytes.len(),
+            Value::Detached(detached) => detached.len(),
             Value::Chunked(chunked) => chunked.len,
         }
     }
@@ -50,6 +57,10 @@ impl Value {
             _ if range.is_empty() => Ok(()),
             Value::Plain(bytes) => {
                 let _ = visit(range.start, &bytes[range]);
+                Ok(())
+            }
+            Value::Detached(detached) => {
+                let _ = visit(range.start, &detached.slice(ctx, range)?);
                 Ok(())
             }
             Value::Chunked(chunked) => chunked.each(ctx, range, visit),
@@ -68,6 +79,7 @@ impl Value {
     pub(crate) fn slice(&self, ctx: &Ctx<'_>, range: Range<usize>) -> Outcome<Bytes> {
         match self {
             Value::Plain(bytes) => return Ok(bytes.slice(range)),
+            Value::Detached(detached) => return detached.slice(ctx, range),
             Value::Chunked(chunked) => ctx.charge(range.len().saturating_sub(chunked.stored))?,
         }
         let mut bytes = vec![0; range.len()];
@@ -79,7 +91,7 @@ impl Value {
     pub(crate) fn into_bytes(self, ctx: &Ctx<'_>) -> Outcome<Bytes> {
         match self {
             Value::Plain(bytes) => Ok(bytes),
-            Value::Chunked(_) => self.slice(ctx, 0..self.len()),
+            Value::Detached(_) | Value::Chunked(_) => self.slice(ctx, 0..self.len()),
         }
     }
 }
@@ -103,25 +115,4 @@ pub(crate) fn read(ctx: &mut Ctx<'_>, user: &[u8]) -> Outcome<Option<Bytes>> {
         Some(record) => load(ctx, &name, record).map(Some),
         None => Ok(None),
     }
-}
-
-/// Writes a whole string, replacing `old` of any type.
-#[inline(always)]
-pub(crate) fn put(ctx: &mut Ctx<'_>, name: &Name, old: Option<&Record>, head: Head, value: &[u8]) -> Outcome<()> {
-    if value.len() <= PLAIN_BYTES_MAX || !ctx.env.large_values {
-        return ctx.replace(name, old, head, &[value]);
-    }
-    put_chunked(ctx, name, old, Chunked::head(head.expire_ms), value)
-}
-
-fn put_chunked(ctx: &mut Ctx<'_>, name: &Name, old: Option<&Record>, head: Head, value: &[u8]) -> Outcome<()> {
-    let reused = old.map(|old| Chunked::decode(name, old)).transpose()?.flatten();
-    if let Some(mut chunked) = reused.filter(|chunked| chunked.is_reusable(value.len())) {
-        chunked.overwrite(ctx, value)?;
-        ctx.journal.rewritten(name);
-        return ctx.update(name, old, head, &[&chunked.encode()]);
-    }
-    let mut chunked = Chunked::create(ctx, name)?;
-    chunked.overwrite(ctx, value)?;
-    ctx.replace(name, old, head, &[&chunked.encode()])
 }

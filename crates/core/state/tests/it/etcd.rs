@@ -405,10 +405,10 @@ fn long_keys_are_written_once_every_node_reads_them() {
     let has = |shard: &mut Shard| shown(&read, Answer::Ours(shard.coordinate(&read))).ends_with("count: 1 }");
     let mut shard = shards(1).remove(0);
     shard.coordinate(&Coordinate::LeaseGrant(LeaseGrantRequest { ttl: 60, id: 7 }));
-    shard.env.large_values = false;
+    shard.env.formats = state::Formats::Original;
     assert_eq!(shard.coordinate(&put), command::Reply::error(etcd::Error::RequestTooLarge.text()));
     assert!(!has(&mut shard));
-    shard.env.large_values = true;
+    shard.env.formats = state::Formats::LargeValues;
     shard.coordinate(&put);
     assert!(has(&mut shard));
     shard.coordinate(&Coordinate::LeaseRevoke(LeaseRevokeRequest { id: 7 }));

@@ -15,7 +15,7 @@ fn names(numbers: impl IntoIterator<Item = usize>) -> Reply {
 
 fn filled(extended_formats: bool, fields: usize) -> Shard {
     let mut shard = Shard::new(Layout::Colocated, Pace { group: 1, lag: 1 }, 1);
-    shard.env.extended_formats = extended_formats;
+    shard.env.formats = if extended_formats { state::Formats::Extended } else { state::Formats::LargeValues };
     for n in 0..fields {
         run(&mut shard, &format!("HSET h field{n} twenty-bytes-of-text"));
     }
@@ -47,7 +47,7 @@ fn fields_keep_their_order_up_to_the_size_of_a_listpack() {
 #[test]
 fn a_hash_from_before_cluster_version_25_gets_no_ordinals() {
     let mut shard = filled(false, 60);
-    shard.env.extended_formats = true;
+    shard.env.formats = state::Formats::Extended;
     run(&mut shard, "HSET h field60 v");
     shard.settle();
     let flags = shard.base.0.iter().filter(|(key, _)| key[0] == Kind::Sub as u8).map(|(_, value)| value[0]);

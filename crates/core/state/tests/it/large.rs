@@ -3,21 +3,21 @@
 use crate::support::{Pace, Shard, command, integrity, text};
 use bytes::Bytes;
 use command::Reply;
-use state::Layout;
+use state::{Formats, Layout};
 use stdx::Rng;
 
 const MIB: usize = 1 << 20;
 
-fn new() -> Shard {
+pub fn new() -> Shard {
     Shard::new(Layout::Colocated, Pace { group: 1, lag: 0 }, 1)
 }
 
-fn reply(shard: &mut Shard, line: &str) -> Reply {
+pub fn reply(shard: &mut Shard, line: &str) -> Reply {
     command(&text::words(line)).map_or_else(|refused| refused, |command| shard.run(&command))
 }
 
 /// Runs each line and compares its reply with what follows ` => `.
-fn expect(shard: &mut Shard, lines: &str) {
+pub fn expect(shard: &mut Shard, lines: &str) {
     for line in lines.lines().map(str::trim).filter(|line| !line.is_empty()) {
         let (line, expected) = line.split_once(" => ").unwrap();
         assert_eq!(text::show(&reply(shard, line)), expected, "{line}");
@@ -25,7 +25,7 @@ fn expect(shard: &mut Shard, lines: &str) {
 }
 
 /// The bytes that a command logs, and the records that it reads.
-fn cost(shard: &mut Shard, line: &str) -> (usize, u64) {
+pub fn cost(shard: &mut Shard, line: &str) -> (usize, u64) {
     shard.settle();
     shard.applied = Some(Vec::new());
     let before = crate::support::LOOKED_AT.get();
@@ -35,7 +35,7 @@ fn cost(shard: &mut Shard, line: &str) -> (usize, u64) {
     (shard.applied.take().unwrap().iter().map(storage::Batch::size).sum(), read)
 }
 
-fn sweep_and_check(shard: &mut Shard) {
+pub fn sweep_and_check(shard: &mut Shard) {
     shard.settle();
     integrity::check(&shard.base, Layout::Colocated);
     while shard.collect(1000).more {}
@@ -65,7 +65,7 @@ fn an_element_of_a_list_can_become_a_member() {
 #[test]
 fn old_limits_stay_until_every_node_reads_large_values() {
     let mut shard = new();
-    shard.env.large_values = false;
+    shard.env.formats = Formats::Original;
     expect(
         &mut shard,
         r#"SADD s "w"*65001 => !ERR set member exceeds the limit of 65000 bytes
@@ -78,7 +78,7 @@ fn old_limits_stay_until_every_node_reads_large_values() {
         SET whole "w"*2000000 => OK"#,
     );
     assert!(shard.base.0.keys().all(|key| key[0] != state::records::Kind::Sub as u8));
-    shard.env.large_values = true;
+    shard.env.formats = Formats::LargeValues;
     expect(&mut shard, "SETBIT b 1000 1 => 0\nSETRANGE whole 1 x => 2000000");
     assert!(cost(&mut shard, "SETBIT b 2000 1").0 < 400, "the first change converted it");
     expect(&mut shard, "BITCOUNT b => 3\nGETRANGE whole 0 2 => \"wxw\"");
@@ -209,47 +209,9 @@ fn overwriting_a_large_string_leaves_no_garbage() {
     sweep_and_check(&mut shard);
 }
 
-#[test]
-fn a_renewed_string_is_not_logged_again() {
-    for size in [5_000, 50_000, 500_000] {
-        for renewal in ["EXPIRE k 200", "GETEX k EX 200", "PERSIST k"] {
-            let (mut shard, mut rng) = (new(), Rng::new(1));
-            let value =
-                Bytes::from_iter((0..size).map(|at| if at % 20_000 < 9_000 { rng.next_u64() as u8 } else { 0 }));
-            shard.run(&command(&[&b"SET"[..], b"k", &value]).unwrap());
-            assert!(cost(&mut shard, "EXPIRE k 100").0 > size, "the first expiry leaves it in one record");
-            assert!(cost(&mut shard, renewal).0 < size + size / 10);
-            for line in ["PEXPIRE k 300000", "PERSIST k", "GETEX k EX 400", "EXPIRE k 500 GT"] {
-                assert!(cost(&mut shard, line).0 < 200, "{line} on {size} bytes");
-            }
-            expect(&mut shard, &format!("TTL k => 500\nSTRLEN k => {size}\nOBJECT ENCODING k => \"raw\""));
-            assert!(reply(&mut shard, "GET k") == Reply::Bulk(value));
-            sweep_and_check(&mut shard);
-            shard.env.now_ms += 500_001;
-            assert_eq!(shard.expire(10).removed, 1);
-            sweep_and_check(&mut shard);
-            assert!(shard.base.0.keys().all(|key| key[0] != state::records::Kind::Sub as u8));
-        }
-    }
-}
-
-#[test]
-fn a_renewal_leaves_plain_what_gains_nothing_or_must_stay_readable() {
-    let elements = String::from_iter((0..5_000).map(|n| format!(" {n}")));
-    let large = || r#"SET k "v"*50000"#.to_owned();
-    let cases = [(r#"SET k "v"*4096"#.to_owned(), true), (format!("PFADD k{elements}"), true), (large(), false)];
-    for (fill, large_values) in cases {
-        let mut shard = new();
-        shard.env.large_values = large_values;
-        reply(&mut shard, &fill);
-        expect(&mut shard, "EXPIRE k 100 => 1\nEXPIRE k 200 => 1\nPERSIST k => 1");
-        assert!(shard.base.0.keys().all(|key| key[0] != state::records::Kind::Sub as u8), "{fill:.20}");
-    }
-}
-
 /// A command on strings, with offsets near the edges of chunks and pages.
 fn any_command(rng: &mut Rng) -> Vec<Bytes> {
-    const LINES: [&str; 35] = [
+    const LINES: [&str; 40] = [
         "SETBIT K O B",
         "SETBIT K O B",
         "SETBIT K O 0",
@@ -285,6 +247,11 @@ fn any_command(rng: &mut Rng) -> Vec<Bytes> {
         "PTTL K",
         "GETDEL K",
         "PFADD K x",
+        "PFADD K N N",
+        "PFADD K O",
+        "PFDEBUG TODENSE K",
+        "PFMERGE K K",
+        "PFCOUNT K",
     ];
     let offset = |rng: &mut Rng| {
         ([0, 256, 4096, 8192, 8448, 16_384, 40_960][rng.below(7) as usize] + rng.below(20)).saturating_sub(10)
@@ -304,16 +271,20 @@ fn any_command(rng: &mut Rng) -> Vec<Bytes> {
 }
 
 #[test]
-fn chunked_strings_answer_and_notify_as_plain_ones_do() {
+fn spilled_strings_answer_and_notify_as_plain_ones_do() {
     for seed in 0..8 {
         let mut rng = Rng::new(seed);
         let pace = Pace { group: rng.range(1, 6) as usize, lag: rng.below(4) as usize };
-        let [mut plain, mut chunked] = [false, true].map(|large_values| {
-            let mut shard = Shard::new(Layout::Colocated, pace, seed);
-            shard.env.large_values = large_values;
-            expect(&mut shard, "CONFIG SET notify-keyspace-events KEA => OK\nCONFIG SET maxmemory 1000000000 => OK");
-            shard
-        });
+        let [mut plain, mut chunked] = [Formats::Original, [Formats::LATEST, Formats::Extended][seed as usize / 6]]
+            .map(|formats| {
+                let mut shard = Shard::new(Layout::Colocated, pace, seed);
+                shard.env.formats = formats;
+                expect(
+                    &mut shard,
+                    "CONFIG SET notify-keyspace-events KEA => OK\nCONFIG SET maxmemory 1000000000 => OK",
+                );
+                shard
+            });
         for step in 0..800 {
             let command = command(&any_command(&mut rng)).unwrap();
             assert!(chunked.run(&command) == plain.run(&command), "seed {seed}, step {step}: {}", command.name());

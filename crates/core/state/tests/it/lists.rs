@@ -111,7 +111,7 @@ fn a_list_of_many_runs_equals_a_vector() {
         let name = |n: usize| if n % 4 < 2 { format!("often{}", n % 4) } else { n.to_string() };
         let mut model = Vec::from_iter((0..800).map(name));
         let (mut shard, mut rng) = (filled(Pace { group: 3, lag: 2 }, &model), Rng::new(seed));
-        shard.env.extended_formats = extended_formats;
+        shard.env.formats = if extended_formats { state::Formats::Extended } else { state::Formats::LargeValues };
         for round in 0..4 {
             // Many matches at once, in a dense list and in one of many runs.
             if round % 2 == 0 {

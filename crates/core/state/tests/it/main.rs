@@ -8,6 +8,7 @@ mod support;
 mod auth;
 mod costs;
 mod databases;
+mod detached;
 mod etcd;
 mod eviction;
 mod hashes;

@@ -180,9 +180,36 @@ fn a_replica_follows_changes_anywhere_in_large_lists_and_strings() {
 }
 
 #[test]
+fn a_replica_follows_detached_strings_and_their_patches() {
+    let elements = String::from_iter((0..4_000).map(|n| format!(" {n}")));
+    for group in [1, 3, 40] {
+        let (mut pair, mut rng) = (Pair::new(Pace { group, lag: 0 }), Rng::new(group as u64));
+        for round in 1..=600 {
+            let [key, other] = [(); 2].map(|()| ["a", "b", "c"][rng.below(3) as usize]);
+            pair.run(&match rng.below(40) {
+                0 => format!("SET {key} \"v\"*{} KEEPTTL", [9, 9_000, 30_000][round % 3]),
+                1 => format!("APPEND {key} x"),
+                2..=4 => format!("DEL {key}"),
+                5..=7 => format!("PFADD {key}{elements}"),
+                8 => format!("RENAME {key} {other}"),
+                9 => format!("COPY {key} {other} REPLACE"),
+                10 => format!("EXPIRE {key} {}", 900 + round),
+                11 => format!("PERSIST {key}"),
+                _ => format!("PFADD {key} e{round} f{round} g{round}"),
+            });
+            if round % 50 == 0 {
+                pair.compare();
+                pair.translator = translator_of(&mut pair.master, options());
+            }
+        }
+    }
+}
+
+#[test]
 fn a_small_change_of_a_large_key_sends_little() {
     let mut pair = Pair::new(Pace { group: 100, lag: 0 });
     pair.run("SET string \"v\"*2000000");
+    pair.run("SET page \"v\"*50000");
     for n in 1..3_000 {
         [format!("RPUSH list {n}"), format!("HSET hash {n} v"), format!("ZADD zset {n} {n}")]
             .iter()
@@ -202,6 +229,7 @@ fn a_small_change_of_a_large_key_sends_little() {
         "XTRIM stream MAXLEN 9",
         "RENAME hash other",
         "EXPIRE list 9",
+        "EXPIRE page 9",
         "SWAPDB 0 1",
     ]) {
         pair.run(line);

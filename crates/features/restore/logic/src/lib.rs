@@ -146,10 +146,9 @@ pub fn run(archive: &Archive, client: &dyn Target, options: &Options, control: &
     let erasures = SourceErasures::open(archive, &plan, options)?;
     let selections = request::selections(&plan, options)?;
     let target = client.map()?;
-    // A node of an earlier release could not read its lists, hashes and databases.
-    if plan.map.cluster_version.allows(cluster::Feature::ExtendedFormats)
-        && !target.cluster_version.allows(cluster::Feature::ExtendedFormats)
-    {
+    // A node of an earlier release could not read the records of these formats.
+    let is_missing = |feature| plan.map.cluster_version.allows(feature) && !target.cluster_version.allows(feature);
+    if [cluster::Feature::ExtendedFormats, cluster::Feature::DetachedStrings].into_iter().any(is_missing) {
         let (needed, found) = (plan.map.cluster_version, target.cluster_version);
         let why =
             format!("the backup has cluster version {needed}, and this cluster {found}; finalize its upgrade first");

@@ -23,8 +23,7 @@ pub const TIME_ZERO: Env = Env {
     layout: Layout::Colocated,
     slots: SlotRange::ALL,
     resp3: true,
-    large_values: true,
-    extended_formats: true,
+    formats: state::Formats::LATEST,
     databases: state::DATABASES,
     storage_limit: None,
 };

@@ -86,11 +86,19 @@ pub fn check(view: &MapView, layout: Layout) {
     }
 }
 
-/// Checks that a chunked string knows its size, and has no byte beyond its end and no record of zeros that hides nothing.
+/// Checks that a spilled string knows its size, and has no byte beyond its end and no record of zeros that hides nothing.
 fn check_chunks(record: &Record, parts: &[Part<'_>]) {
     let mut body = stdx::codec::Reader::new(record.body.slice(records::Home::LEN..));
     let (len, stored, patched) = (body.varint().unwrap(), body.varint().unwrap(), body.u8().unwrap());
     assert_eq!(stored, parts.iter().map(|(k, v)| (k.len() + v.len()) as u64).sum::<u64>(), "a string counts its bytes");
+    if patched == 2 {
+        let [(key, value)] = parts else { panic!("a detached string has one fragment") };
+        assert_eq!((&key[15..], value.len() as u64), (&[Parts::Fragment as u8, 0, 0, 0, 0][..], len));
+        let patches = body.take(body.remaining()).unwrap();
+        let offsets = patches.chunks(4).map(|patch| u32::from_be_bytes(patch.try_into().unwrap()) >> 8);
+        assert!(offsets.chain([len as u32]).is_sorted_by(|a, b| a < b), "patches ascend, inside the string");
+        return;
+    }
     let mut last_page = None;
     for (key, value) in parts {
         assert_eq!(key[15], Parts::Fragment as u8);
