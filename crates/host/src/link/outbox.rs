@@ -36,6 +36,8 @@ const MESSAGE_OVERHEAD: usize = 64;
 const SMALL_ANSWER_BYTES: usize = 4 * 1024;
 /// The most that a sender writes on its own thread.
 const ROUND_BYTES_MAX: usize = 64 * 1024;
+/// So many messages of clients amortise a write, and wait for no further ones.
+const GATHERED_MAX: usize = 32;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Lane {
@@ -142,9 +144,10 @@ impl Queue {
         self.lanes.iter().all(|lane| lane.queue.is_empty())
     }
 
-    fn has_only_client_messages(&self) -> bool {
-        let mut used = LANES.iter().filter(|(lane, _)| !self.lanes[*lane as usize].queue.is_empty()).peekable();
-        used.peek().is_some() && used.all(|(lane, _)| matches!(lane, Lane::Requests | Lane::PubSub))
+    /// The number of queued messages, if there are some, and all are requests, replies or published messages.
+    fn only_client_messages(&self) -> Option<usize> {
+        let count = [Lane::Requests, Lane::PubSub].map(|lane| self.lanes[lane as usize].queue.len()).iter().sum();
+        (count > 0 && count == self.lanes.iter().map(|lane| lane.queue.len()).sum::<usize>()).then_some(count)
     }
 
     /// Moves a batch into `out`.
@@ -245,11 +248,12 @@ impl Outbox {
     /// Waits for a batch, and moves it into `out` as `poll` does.
     ///
     /// The runtime runs a woken task next, so each connection's request would get a write of its own. If only requests and published
-    /// messages are queued, the connections that are ready run first, and add theirs.
+    /// messages are queued, the connections that are ready run first, and add theirs. That repeats while the batch is small and grows.
     pub async fn next_batch(&self, out: &mut Vec<PeerMessage>) -> Option<Box<Wire>> {
-        let may_gather = poll_fn(|cx| self.poll_work(cx).map(|queue| queue.has_only_client_messages())).await;
-        if may_gather {
+        let mut gathered = poll_fn(|cx| self.poll_work(cx).map(|queue| queue.only_client_messages())).await;
+        while let Some(before) = gathered {
             tokio::task::yield_now().await;
+            gathered = self.queue.lock().only_client_messages().filter(|now| (before + 1..GATHERED_MAX).contains(now));
         }
         poll_fn(|cx| self.poll(cx, out)).await
     }

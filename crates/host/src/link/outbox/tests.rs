@@ -210,4 +210,13 @@ async fn requests_let_ready_connections_go_first_and_heartbeats_do_not() {
         drop(batch);
         assert_eq!(out.len(), batch_len);
     }
+    // Each turn of the runtime brings one more request.
+    outbox.return_wire(Wire::new(writer, PROTOCOL_VERSION, Link::Fast).into());
+    let mut out = Vec::new();
+    let mut batch = Box::pin(outbox.next_batch(&mut out));
+    while batch.as_mut().poll(&mut cx).is_pending() {
+        outbox.send([request(1, 1)].into_iter());
+    }
+    drop(batch);
+    assert_eq!(out.len(), super::GATHERED_MAX);
 }
