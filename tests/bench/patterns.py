@@ -27,8 +27,8 @@ POLICIES = [f"{keys}-{how}" for keys in ("allkeys", "volatile") for how in ("lru
 class Pattern:
     """Commands, separated by `;`. `fill` runs `size` times, and `step` is measured after it.
 
-    `{i}` counts the rounds of both, `{old}` is 200 rounds back, `{any}` is random below `size`, and `{few}` cycles
-    through `FEW` numbers.
+    `{i}` counts the rounds of both and `{step}` those of `step`. `{old}` is 200 rounds back, `{any}` is random below
+    `size`, and `{few}` cycles through `FEW` numbers.
     """
 
     name: str
@@ -48,6 +48,8 @@ VISITED = "PFADD h user:{i}"
 DELIVERED = "XADD s * f v; XREADGROUP GROUP g c STREAMS s >"
 RENEWED = "EXPIRE page:{few} {ttl}"
 PAGES = "; ".join(f"SET page:{n} {'v' * 500_000} EX {TTLS[0]}" for n in range(FEW))
+NEW_PAGE_COUNT = 500
+NEW_PAGES = "; ".join(f"SET new:{n} {'v' * 100_000}" for n in range(NEW_PAGE_COUNT))
 PATTERNS = [
     Pattern("capped leaderboard", CAPPED, f"{CAPPED}; ZREVRANGE z 0 9"),
     Pattern("delay queue", DELAYED, f"{DELAYED}; ZRANGEBYSCORE z -inf {{i}} LIMIT 0 10"),
@@ -70,7 +72,9 @@ PATTERNS = [
     Pattern("RANDOMKEY in one hash tag", TAGGED, "RANDOMKEY"),
     Pattern("sliding sessions", SESSION, "GETEX session:{any} EX {ttl}"),
     Pattern("EXPIRE of 500 kB", RENEWED, RENEWED, PAGES),
+    Pattern("first EXPIRE of 100 kB", "PING", "EXPIRE new:{step} {ttl}", NEW_PAGES, rounds=NEW_PAGE_COUNT - 1),
     Pattern("PFADD of a new element", VISITED, VISITED),
+    Pattern("PFADD to 20 keys in turn", "PFADD h{few} user:{i}", "PFADD h{few} user:{i}"),
     Pattern("PFADD of a known element", VISITED, "PFADD h user:{any}"),
     Pattern("PFCOUNT", VISITED, "PFCOUNT h"),
     Pattern("volatile-lru, three TTLs", SESSION, SESSION, "CONFIG SET maxmemory 2mb maxmemory-policy volatile-lru"),
@@ -120,7 +124,7 @@ def cost(server: Server, pattern: Pattern, size: int) -> float:
 
     def lines(template: str, rounds: range) -> Iterator[str]:
         for i in rounds:
-            numbers = {"i": i, "old": max(i - 200, 0), "any": rng.randrange(size), "few": i % FEW}
+            numbers = {"i": i, "step": i - size, "old": max(i - 200, 0), "any": rng.randrange(size), "few": i % FEW}
             yield template.format(**numbers, ttl=TTLS[i % 3], value="v" * 200)
 
     server.run([pattern.start, *lines(pattern.fill, range(size))])

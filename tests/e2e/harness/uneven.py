@@ -1,7 +1,8 @@
 """A seeded Redis workload on uneven data, whose replies are the same on every correct server.
 
-The data has one huge list, a large hash, sorted sets with long members, one busy hash tag, and keys and fields that expire
-all the time. The names of the latter begin with `due:`, and replies that depend on them are not compared.
+The data has one huge list, a large hash, sorted sets with long members, strings of up to 300 kB, dense HyperLogLogs, one
+busy hash tag, and keys and fields that expire all the time. The names of the latter begin with `due:`, and replies that
+depend on them are not compared.
 """
 
 import hashlib
@@ -13,6 +14,7 @@ DUE = "due:"
 DUE_KEYS = 1_500
 LINKS = 60
 HUGE, LARGE, SESSIONS = "list:huge", "hash:large", "sessions"
+SKETCHES = ("visits:0", "visits:1", "visits:{hot}0", "visits:{hot}1")
 LIBRARY = """#!lua name=uneven
 local setting
 redis.register_function('copy_setting', function(keys)
@@ -38,6 +40,7 @@ class Workload:
             commands.append(("RPUSH", HUGE, *(long_member(n) for n in numbers)))
             commands.append(("HSET", LARGE, *(word for n in numbers for word in (f"f{n}", n))))
         commands += [("SET", f"link:{n}", f"link:{(n * 7 + 1) % LINKS}") for n in range(LINKS)]
+        commands += [("PFADD", key, *(f"{key}{n}" for n in range(4_000))) for key in SKETCHES]
         commands.append(("EVAL", CACHED, 2, "counter:0", "setting"))
         return commands + [self.command() for _ in range(200)]
 
@@ -52,8 +55,8 @@ class Workload:
 
     def request(self) -> list[Command]:
         """One command, script or transaction."""
-        draws = (self.command, self.script, self.publish, self.expiring_read)
-        kinds = self.rng.choices(draws, (12, 3, 2, 1), k=self.rng.choice((1, 1, 1, 2, 5)))
+        draws = (self.command, self.script, self.publish, self.expiring_read, self.long_string)
+        kinds = self.rng.choices(draws, (12, 3, 2, 1, 3), k=self.rng.choice((1, 1, 1, 2, 5)))
         commands = [kind() for kind in kinds]
         return commands if len(commands) == 1 else [("MULTI",), *commands, ("EXEC",)]
 
@@ -105,6 +108,28 @@ class Workload:
             ("ZMPOP", 2, key("zset"), key("zset"), "MIN"),
             ("EVALSHA", CACHED_SHA, 2, key("counter"), key("text")),
             ("FCALL", "copy_setting", 1, key("text")),
+        ]
+        return rng.choice(choices)
+
+    def long_string(self) -> Command:
+        """A command on strings that lie outside their keys' records."""
+        rng, key = self.rng, self.key
+        sketch, other = rng.sample(SKETCHES, 2)
+        page = f"{rng.randrange(1_000):03}" * rng.choice((2_048, 2_049, 10_000, 10_000, 100_000))
+        choices: list[Command] = [
+            ("SET", key("text"), page),
+            ("SET", key("text"), page, "KEEPTTL", "GET"),
+            ("MSET", key("text"), page, key("text"), page[1:]),
+            ("GETRANGE", key("text"), 8_000, 8_400),
+            ("GETDEL", key("text")),
+            ("RENAME", key("text"), key("text")),
+            ("COPY", key("text"), key("text"), "REPLACE"),
+            ("EXPIREAT", key("text"), 9_000_000_000 + rng.randrange(1_000)),
+            ("EXPIRETIME", key("text")),
+            ("PFADD", sketch, *(rng.getrandbits(40) for _ in range(rng.choice((1, 5, 200))))),
+            ("PFCOUNT", sketch),
+            ("PFCOUNT", sketch, other),
+            ("PFMERGE", sketch, other),
         ]
         return rng.choice(choices)
 
@@ -170,4 +195,5 @@ def final_reads() -> list[Command]:
     keys = [f"{kind}:{tag}{number}" for kind in kinds for tag in ("", "{hot}") for number in range(6)]
     reads = (("GET",), ("LRANGE", 0, -1), ("HGETALL",), ("SMEMBERS",), ("ZRANGE", 0, -1, "WITHSCORES"))
     commands: list[Command] = [(name, key, *rest) for key in (*keys, HUGE, LARGE) for name, *rest in reads]
+    commands += [("PFCOUNT", key) for key in SKETCHES]
     return [*commands, ("HMGET", SESSIONS, *(f"user{number}" for number in range(20)))]

@@ -1,4 +1,5 @@
 //! Large lists that are renamed from slot to slot, and read under all their names at once, by `LRANGE` or by `KEYS`.
+//! [Long strings](Renames::of_strings) can take the place of the lists, and are also overwritten and renewed.
 //!
 //! Each list always has exactly one of its names, and its own elements. That holds in every state, and so in a restored copy of the
 //! namespace too. The lists share their slots, where only versions keep their records apart.
@@ -26,6 +27,14 @@ const CREATE: &[u8] = b"if redis.call('SETNX',KEYS[1],1)==1 then for i,e in ipai
 /// Locks every shard as a whole, and writes to every list.
 const REWRITE: &[u8] =
     b"for _,k in ipairs(redis.call('KEYS',ARGV[1])) do redis.call('RPUSH',k,redis.call('RPOP',k)) end return 1";
+/// With this length, a string has a Sub record.
+const STRING_BYTES: usize = 8_200;
+const CREATE_STRINGS: &[u8] =
+    b"if redis.call('SETNX',KEYS[1],1)==1 then for i,e in ipairs(ARGV) do redis.call('SET',KEYS[i+1],e) end end return 1";
+const REWRITE_STRINGS: &[u8] =
+    b"for _,k in ipairs(redis.call('KEYS',ARGV[1])) do redis.call('SET',k,redis.call('GET',k)) end return 1";
+/// Later than any clock of a history.
+const EXPIRY_SECONDS: &[u8] = b"9000000000";
 
 /// See the module.
 #[derive(Debug)]
@@ -33,6 +42,7 @@ pub struct Renames {
     prefix: String,
     pace: Pace,
     copy: Option<&'static str>,
+    has_strings: bool,
     is_created: bool,
     /// The tag under which each list was last seen, in the original and in the copy.
     tags: [[usize; LISTS]; 2],
@@ -47,7 +57,25 @@ impl Renames {
     #[must_use]
     pub fn new(options: &Options, copy: Option<&'static str>) -> Renames {
         let (prefix, pace) = (key_prefix(options, NAME), Pace::new(options));
-        Renames { prefix, pace, copy, is_created: false, tags: Default::default() }
+        Renames { prefix, pace, copy, has_strings: false, is_created: false, tags: Default::default() }
+    }
+
+    /// The same with strings in place of the lists.
+    #[must_use]
+    pub fn of_strings(options: &Options, copy: Option<&'static str>) -> Renames {
+        Renames { has_strings: true, ..Renames::new(options, copy) }
+    }
+
+    /// The replies to a read of a list, and of a name that it does not have.
+    fn replies(&self, list: usize) -> (Reply, Reply) {
+        if self.has_strings {
+            return (Reply::Bulk(string(list)), Reply::Null);
+        }
+        (Reply::Array(elements(list).map(Reply::Bulk).collect()), Reply::Array(Vec::new()))
+    }
+
+    fn rewrite(&self) -> &'static [u8] {
+        if self.has_strings { REWRITE_STRINGS } else { REWRITE }
     }
 
     fn key(&self, list: usize, tag: usize) -> Bytes {
@@ -69,15 +97,22 @@ impl Renames {
     }
 
     fn create(&self) -> Vec<Bytes> {
-        let (count, marker) = ((1 + LISTS * ELEMENTS).to_string(), format!("{}created", self.prefix));
-        let mut eval = words(&[b"EVAL", CREATE, count.as_bytes(), marker.as_bytes()]);
-        eval.extend((0..LISTS * ELEMENTS).map(|at| self.key(at / ELEMENTS, 0)));
-        eval.extend((0..LISTS).flat_map(elements));
+        let (script, values) = if self.has_strings {
+            (CREATE_STRINGS, Vec::from_iter((0..LISTS).map(string)))
+        } else {
+            (CREATE, Vec::from_iter((0..LISTS).flat_map(elements)))
+        };
+        let (count, marker) = ((1 + values.len()).to_string(), format!("{}created", self.prefix));
+        let mut eval = words(&[b"EVAL", script, count.as_bytes(), marker.as_bytes()]);
+        eval.extend((0..values.len()).map(|at| self.key(at * LISTS / values.len(), 0)));
+        eval.extend(values);
         eval
     }
 
     fn read(&self, list: usize) -> Vec<Vec<Bytes>> {
-        let ranges = (0..TAGS.len()).map(|tag| words(&[b"LRANGE", &self.key(list, tag), b"0", b"-1"]));
+        let ranges = (0..TAGS.len())
+            .map(|tag| self.key(list, tag))
+            .map(|key| if self.has_strings { words(&[b"GET", &key]) } else { words(&[b"LRANGE", &key, b"0", b"-1"]) });
         [vec![words(&[b"MULTI"])], ranges.collect(), vec![words(&[b"EXEC"])]].concat()
     }
 
@@ -85,6 +120,10 @@ impl Renames {
     fn sightings(&self, request: &Request, last: &Call<'_>) -> Option<Vec<(usize, usize)>> {
         match (last.name(), last.reply()) {
             (_, None) | (b"EVAL", Some(Reply::Integer(1))) => Some(Vec::new()),
+            (b"SET", Some(Reply::Null)) | (b"EXPIREAT", Some(Reply::Integer(0))) => Some(Vec::new()),
+            (b"SET", Some(Reply::Simple(_))) | (b"EXPIREAT", Some(Reply::Integer(1))) => {
+                Some(vec![self.parse(&last.words[1])?])
+            }
             (b"RENAME", Some(Reply::Error(line))) => line.contains("no such key").then(Vec::new),
             (b"RENAME", Some(Reply::Simple(_))) => Some(vec![self.parse(&last.words[2])?]),
             (b"KEYS", Some(Reply::Array(keys))) => {
@@ -95,8 +134,8 @@ impl Renames {
             }
             (b"EXEC", Some(Reply::Array(ranges))) => {
                 let (list, _) = self.parse(&request.commands.iter().nth_back(1)?[1])?;
-                let whole = Reply::Array(elements(list).map(Reply::Bulk).collect());
-                let empty = ranges.iter().filter(|range| **range == Reply::Array(Vec::new())).count();
+                let (whole, absent) = self.replies(list);
+                let empty = ranges.iter().filter(|range| **range == absent).count();
                 let tag = ranges.iter().position(|range| *range == whole)?;
                 (empty == TAGS.len() - 1).then(|| vec![(list, tag)])
             }
@@ -107,6 +146,10 @@ impl Renames {
 
 fn elements(list: usize) -> impl Iterator<Item = Bytes> {
     (0..ELEMENTS).map(move |at| format!("{list}:{at}{}", ".".repeat(ELEMENT_BYTES)).into())
+}
+
+fn string(list: usize) -> Bytes {
+    list.to_string().repeat(STRING_BYTES).into()
 }
 
 fn request(copy: Option<&str>, commands: Vec<Vec<Bytes>>) -> Request {
@@ -132,6 +175,8 @@ impl Workload for Renames {
         let commands = match rng.below(12) {
             0 => vec![words(&[b"KEYS", &self.pattern()])],
             1..5 => self.read(list),
+            5 | 6 if self.has_strings => vec![words(&[b"SET", &self.key(list, from), &string(list), b"XX"])],
+            7 if self.has_strings => vec![words(&[b"EXPIREAT", &self.key(list, from), EXPIRY_SECONDS])],
             _ => vec![words(&[b"RENAME", &self.key(list, from), &self.key(list, to)])],
         };
         Step::Send(request(copy, commands))
@@ -148,7 +193,7 @@ impl Workload for Renames {
     fn conclusion(&mut self) -> Vec<Request> {
         let mut requests = vec![request(None, vec![self.create()])];
         for copy in [None].into_iter().chain(self.copy.map(Some)) {
-            requests.push(request(copy, vec![words(&[b"EVAL", REWRITE, b"0", &self.pattern()])]));
+            requests.push(request(copy, vec![words(&[b"EVAL", self.rewrite(), b"0", &self.pattern()])]));
             requests.extend((0..LISTS).map(|list| request(copy, self.read(list))));
         }
         requests
@@ -163,7 +208,7 @@ impl Workload for Renames {
             if self.sightings(&operation.request, last).is_none() {
                 return wrong(last, "but each list has one name and its own elements");
             }
-            let concludes = last.words.get(1).is_some_and(|script| script == REWRITE);
+            let concludes = last.words.get(1).is_some_and(|script| script == self.rewrite());
             if concludes && calls[0].reply().is_some_and(Reply::is_error) {
                 return wrong(&calls[0], "but the copy was restored");
             }

@@ -57,6 +57,8 @@ pub struct Shape {
     pub late_maps: Option<u64>,
     /// See `node::ConsensusConfig`.
     pub apply_interval: Duration,
+    /// The workload `renames` has long strings in place of lists.
+    pub renames_strings: bool,
     /// The faults that the messages of transactions trigger, if any.
     pub disruptions: Option<Focus>,
     /// A node makes a new data key after so many rounds of a log, and the first one turns encryption on; 0: nothing is encrypted.
@@ -127,6 +129,7 @@ impl Shape {
             proxies: false,
             late_maps: None,
             apply_interval: Duration::ZERO,
+            renames_strings: false,
             disruptions: None,
             key_rounds: 0,
             tables: None,
@@ -160,6 +163,7 @@ impl Shape {
             proxies: false,
             late_maps: None,
             apply_interval: Duration::ZERO,
+            renames_strings: false,
             disruptions: None,
             key_rounds: pick(rng, &[0, 0, 0, 0, 50, 400]),
             tables: None,

@@ -44,6 +44,9 @@ pub fn draw(Load { kind, seed, clients }: Load, group: usize, plan: &Plan) -> Bo
         LoadKind::RacingExpiry => Box::new(workload::Expiry::racing(&paced(options))),
         LoadKind::Relocations => Box::new(workload::Relocations::new(&tagged(options))),
         LoadKind::Messages => Box::new(workload::Messages::new(&Options { think: MESSAGES_THINK, ..options })),
+        LoadKind::Renames if plan.shape.renames_strings => {
+            Box::new(workload::Renames::of_strings(&tagged(options), plan.restores_cuts().then_some(COPY)))
+        }
         LoadKind::Renames => Box::new(workload::Renames::new(&tagged(options), plan.restores_cuts().then_some(COPY))),
         LoadKind::Convergence => Box::new(Setup::of(plan).workload()),
         LoadKind::Namespaces => Box::new(workload::Isolation::new(&options)),
