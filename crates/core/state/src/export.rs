@@ -155,7 +155,8 @@ impl<'a> ShardExport<'a> {
                 visit_prefix(ctx, &[kind as u8], &mut visit)?;
             }
             each_key(ctx, |ctx, name, record| {
-                let Some(home) = record.home()? else { return Ok(Continue(())) };
+                let is_remembered = strings::is_remembered(name, &record)?;
+                let Some(home) = record.home()?.filter(|_| is_remembered) else { return Ok(Continue(())) };
                 let mut value = Vec::new();
                 records::write_value(&mut value, record.head, &[&record.body]);
                 visit(name.record(), &value);

@@ -89,7 +89,9 @@ pub use notifications::{Notice, NotifyFlags, Origin};
 pub use overlay::{Merged, Overlay};
 pub use parse::REPLY_LIMIT_BYTES;
 pub use proposal::{Evaluated, LeaderContext, ProposalBuilder, Transaction};
-pub use read::{declares_no_writes, evaluate_read, possible_misses, prefetch, serves};
+pub use read::{
+    declares_no_writes, evaluate_read, possible_miss_behind, possible_misses, prefetch, reads_strings, serves,
+};
 pub use scripting::{NO_SCRIPT, ScriptLimits, ScriptServer, Scripts};
 pub use stats::{DataStats, DatabaseStats, ExpiryCount, KeyCounters};
 pub use streams::{Backlog, backlogs, find_streams, stream_written};

@@ -4,12 +4,14 @@ use crate::ctx::{Access, Ctx};
 use crate::directory::Directory;
 use crate::dispatch;
 use crate::env::{Env, Layout};
-use crate::records::{Name, Type};
+use crate::records::{self, Flags, Kind, Name, Record, Type};
 use crate::reply::Stop;
 use crate::scripting;
-use command::{Command, Reply, Trait};
+use crate::strings::Detached;
+use bytes::Bytes;
+use command::{Command, Group, Reply, Trait};
 use stdx::Rng;
-use storage::{EngineError, Miss, ReadGuard, View};
+use storage::{EngineError, Miss, ReadGuard, View, without_waiting};
 
 /// Prefetching a longer key gains less than copying and hashing it costs.
 const PREFETCHED_BYTES_MAX: usize = 256;
@@ -63,7 +65,29 @@ pub fn possible_misses<'a>(
     let keyspace = directory.keyspace(db);
     // Overwriting a string does not read it.
     let tag = cmd.spec.has(Trait::OverwritesString).then_some(Type::String as u8);
-    cmd.keys().filter_map(move |key| view.possible_miss(Name::new(db, keyspace, key).record(), tag))
+    let reads_strings = reads_strings(cmd);
+    cmd.keys().filter_map(move |key| {
+        let name = Name::new(db, keyspace, key);
+        view.possible_miss(name.record(), tag).or_else(|| {
+            let value = reads_strings.then(|| without_waiting(|| view.get(name.record())))?.ok()?.ok()??;
+            possible_miss_behind(name.record(), &value, view)
+        })
+    })
+}
+
+/// Whether a command may read the bytes of a string, and not only its key's record.
+#[must_use]
+pub fn reads_strings(cmd: &Command) -> bool {
+    let groups = [Group::String, Group::Bitmap, Group::HyperLogLog, Group::Scripting];
+    groups.contains(&cmd.spec.group) && !cmd.spec.has(Trait::OverwritesString)
+}
+
+/// The miss that reading a string may meet after this record, if that is the Meta record of a detached one.
+#[must_use]
+pub fn possible_miss_behind(key: &[u8], value: &Bytes, view: &ReadGuard<'_>) -> Option<Miss> {
+    let locator = key.strip_prefix(&[Kind::Meta as u8])?;
+    let record = Record::decode(value).ok().filter(|record| record.head.flags.has(Flags::SPILLED))?;
+    view.possible_miss(Detached::decode(&records::meta_of_locator(0, locator), &record).ok()??.key(), None)
 }
 
 /// The context of a read-only command.

@@ -329,10 +329,22 @@ impl Staging<'_> {
 
     fn write(&mut self, key: Bytes, value: Option<Bytes>) {
         allow_waiting();
+        self.weigh(&key, value.as_ref());
+        self.stage(key, value);
+    }
+
+    /// Puts or deletes a record whose present value has a known length, so that the budget need not read it.
+    pub(crate) fn write_over(&mut self, key: Bytes, value: Option<Bytes>, old_len: Option<usize>) {
+        allow_waiting();
+        self.weigh_known(&key, value.as_ref(), old_len);
+        self.stage(key, value);
+    }
+
+    #[inline(always)]
+    fn stage(&mut self, key: Bytes, value: Option<Bytes>) {
         if self.overlay.numbers.relocation.is_some() {
             self.mirror(&key, value.as_ref());
         }
-        self.weigh(&key, value.as_ref());
         let draft = &mut *self.draft;
         draft.writes += 1;
         draft.wrote_sub |= key.first() == Some(&(records::Kind::Sub as u8));

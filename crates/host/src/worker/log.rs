@@ -61,7 +61,8 @@ impl<D: Disk> LogThread<D> {
         let (mut rounds, mut written, mut reclaim_at) = (0, 0, clock::now() + RECLAIM_INTERVAL);
         // Since free space was last measured.
         let (mut unmeasured_bytes, mut measure_at) = (0, Mono(0));
-        let mut marked = true;
+        // The records that recovery has found may lack their proof.
+        let mut marked = false;
         self.report_keys();
         let (mut queued, mut done, mut recorder) = (Vec::new(), Vec::new(), Recorder::default());
         let mut waiting: VecDeque<Batch> = VecDeque::new();

@@ -16,6 +16,8 @@ pub struct Fetch {
     pub(super) misses: Vec<Miss>,
     /// How much of a range is read.
     pub(super) range_bytes: usize,
+    /// Whether a detached string is read together with its key.
+    pub(super) reads_strings: bool,
 }
 
 /// The end of a [`Fetch`].
@@ -36,7 +38,11 @@ impl Fetch {
 
     /// Reads the miss with this index into the caches, and waits for the disk.
     pub fn run(&self, index: usize) {
-        self.replica.fetch(&self.misses[index], self.range_bytes);
+        let record = self.replica.fetch(&self.misses[index], self.range_bytes).filter(|_| self.reads_strings);
+        let next = record.and_then(|(key, value)| state::possible_miss_behind(key, &value, &self.replica.read()));
+        if let Some(miss) = next {
+            self.replica.fetch(&miss, 0);
+        }
     }
 }
 

@@ -177,10 +177,11 @@ impl<R> Queue<R> {
     fn park_with(&mut self, task: Task<R>, misses: Vec<Miss>, cx: &mut Context<'_, R>) {
         let fetched = Fetched { shard: cx.handle().id, session: task.request.session };
         let (deadline, range_bytes) = (task.deadline, FIRST_RANGE_BYTES << task.misses.saturating_sub(1));
+        let reads_strings = task.request.work.commands().iter().any(state::reads_strings);
         self.park(task, !misses.is_empty());
         if !misses.is_empty() {
             let replica = cx.state.store.clone();
-            cx.out.push(StateOutput::Fetch(Fetch { fetched, deadline, replica, misses, range_bytes }));
+            cx.out.push(StateOutput::Fetch(Fetch { fetched, deadline, replica, misses, range_bytes, reads_strings }));
         }
     }
 

@@ -158,6 +158,25 @@ fn the_keys_of_a_command_and_of_a_pipeline_are_fetched_together() {
 }
 
 #[test]
+fn detached_strings_are_fetched_with_their_keys_unless_only_the_key_is_needed() {
+    let mut bench = Bench::new();
+    (0..60).for_each(|n| drop(bench.ask('-', &format!("SET long{n} {n:09000}")) + &bench.finish()));
+    bench.store.flush().unwrap();
+    bench.has_waited = false;
+    let mget = |keys: std::ops::Range<u64>| format!("MGET{}", String::from_iter(keys.map(|n| format!(" long{n}"))));
+    let fetch_once = |bench: &mut Bench, line: &str| {
+        assert_eq!(bench.ask('a', line), "");
+        let fetch = bench.fetches.pop().unwrap();
+        (0..fetch.count()).for_each(|index| fetch.run(index));
+        bench.tell(StateInput::Fetched(fetch.fetched))
+    };
+    assert_eq!(fetch_once(&mut bench, &mget(0..30)), "a=[30] ");
+    assert_eq!(fetch_once(&mut bench, &mget(30..60).replace("MGET", "EXISTS")), "a=30 ");
+    assert_eq!(fetch_once(&mut bench, &mget(30..60)), "a=[30] ");
+    assert!(!bench.has_waited);
+}
+
+#[test]
 fn a_pipeline_is_fetched_ahead_only_once() {
     let mut bench = Bench::new();
     (0..20).for_each(|n| assert_eq!(bench.ask('a', &format!("STRLEN k{n}")), ""));

@@ -141,9 +141,14 @@ impl Staging<'_> {
             Hit::Decided(_, old) => old.map(Bytes::len),
             Hit::Miss => self.base.get(key).ok().flatten().map(|old| old.len()),
         };
+        self.weigh_known(key, value, old);
+    }
+
+    /// As `weigh`, with the length of the record's old value.
+    pub(crate) fn weigh_known(&mut self, key: &Bytes, value: Option<&Bytes>, old_len: Option<usize>) {
         let weight = |len: Option<usize>| len.map_or(0, |len| key.len() + len);
-        if let Some(budget) = &mut self.overlay.numbers.budget {
-            budget.change(weight(old), weight(value.map(Bytes::len)));
+        if let Some(budget) = self.overlay.numbers.budget.as_mut().filter(|budget| budget.counts(key)) {
+            budget.change(weight(old_len), weight(value.map(Bytes::len)));
             self.draft.budget = true;
         }
     }

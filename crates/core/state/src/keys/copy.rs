@@ -9,7 +9,7 @@ use crate::parse::is;
 use crate::records::{self, Head, Home, Name, Record, Type};
 use crate::reply::{NO_SUCH_KEY, Outcome, SAME_OBJECT, SYNTAX, Stop, fail};
 use crate::streams;
-use crate::strings;
+use crate::strings::{self, Detached};
 use bytes::Bytes;
 use command::{Command, MAX_VALUE_BYTES, Reply};
 use std::ops::ControlFlow;
@@ -30,10 +30,7 @@ fn rename_key(ctx: &mut Ctx<'_>, cmd: &Command, only_if_free: bool) -> Outcome<b
     if only_if_free && target.is_some() {
         return Ok(false);
     }
-    if let Some(home) = record.home()?.filter(|home| home.slot != to.slot())
-        && may_be_split(ctx)?
-        && !cross_shard::leaves_to_transfer(ctx, &from, home)?
-    {
+    if is_copied_by_rename(ctx, &from, &record, &to)? {
         match duplicate(ctx, &from, &record, &to, target.as_ref()) {
             Err(Stop::Reply(_)) => return fail(RENAME_TOO_LARGE),
             copied => copied?,
@@ -48,6 +45,13 @@ fn rename_key(ctx: &mut Ctx<'_>, cmd: &Command, only_if_free: bool) -> Outcome<b
     ctx.notify(Event::generic("rename_from"), &from)?;
     ctx.notify(Event::generic("rename_to"), &to)?;
     Ok(true)
+}
+
+/// Whether the new key needs Sub records of its own, and the command writes them.
+fn is_copied_by_rename(ctx: &mut Ctx<'_>, from: &Name, record: &Record, to: &Name) -> Outcome<bool> {
+    let Some(home) = record.home()? else { return Ok(false) };
+    Ok(Detached::decode(from, record)?.is_some()
+        || (home.slot != to.slot() && may_be_split(ctx)? && !cross_shard::leaves_to_transfer(ctx, from, home)?))
 }
 
 /// Whether a key's Sub records must lie in its own slot.
@@ -130,6 +134,10 @@ fn duplicate(ctx: &mut Ctx<'_>, from: &Name, record: &Record, to: &Name, target:
     let Some(home) = record.home()? else {
         return ctx.replace(to, target, record.head, &[&record.body]);
     };
+    if let Some(string) = Detached::decode(from, record)? {
+        let body = string.copy_to(ctx, to)?;
+        return ctx.replace(to, target, record.head, &[&body]);
+    }
     let source = records::sub_prefix(from.keyspace(), home.slot, home.version);
     let limit = match strings::stored_bytes(record)? {
         Some(stored) => {

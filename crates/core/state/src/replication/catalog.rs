@@ -1,6 +1,7 @@
 //! Remembers the spilled keys, because a Sub record does not name its key, and writes the commands for changed keys.
 //!
-//! Invariant: a database's `homes` and `collections` have the same keys: the spilled ones that the replica holds.
+//! Invariant: a database's `homes` and `collections` have the same keys: the spilled ones that the replica holds, except for detached
+//! strings without patches.
 
 use super::entry::{Changes, Entry, HomeKey, Parts, home_key};
 use super::{Change, Commands, Discontinuity, Translated, copy};
@@ -128,7 +129,9 @@ impl Database {
     }
 
     fn remember(&mut self, name: Name, record: &Record, groups: KnownGroups) -> Translated {
-        if let Some(home) = record.home()?.map(home_key) {
+        if let Some(home) = record.home()?.map(home_key)
+            && strings::is_remembered(&name, record)?
+        {
             self.homes.insert(copy(name.user()), home);
             let record = Record { head: record.head, body: copy(&record.body) };
             self.collections.insert(home, Collection { name, record, groups });
@@ -162,13 +165,18 @@ fn rename(keys: &[(Name, Option<Record>)], earlier: &[Option<Collection>], out: 
 /// Writes the commands for a key's value and expiry.
 fn write(mut change: Change<'_>, groups: &mut KnownGroups, out: &mut Commands) -> Translated {
     let (key, head) = (change.name.user(), change.new.head);
-    let expiry = head.expire_ms.map(|at| at.to_string());
     if head.kind == Type::String
         && let Some(value) = strings::whole_value(change)?
     {
-        match expiry {
-            Some(at) => out.push(&[b"SET", key, &value, b"PXAT", at.as_bytes()]),
+        match head.expire_ms {
+            Some(at) => out.push(&[b"SET", key, &value, b"PXAT", at.to_string().as_bytes()]),
             None => out.push(&[b"SET", key, &value]),
+        }
+        return Ok(());
+    }
+    if head.kind == Type::String && strings::replicate_patches(change, out)? {
+        if change.old.is_none_or(|old| old.head.expire_ms != head.expire_ms) {
+            write_expiry(change, out);
         }
         return Ok(());
     }
@@ -186,10 +194,15 @@ fn write(mut change: Change<'_>, groups: &mut KnownGroups, out: &mut Commands) -
         Type::Hash => hashes::replicate(change, out),
         Type::Stream => streams::replicate(change, groups, out),
     }?;
-    match expiry {
-        _ if head.expire_ms == change.old.and_then(|old| old.head.expire_ms) => {}
-        Some(at) => out.push(&[b"PEXPIREAT", key, at.as_bytes()]),
-        None => out.push(&[b"PERSIST", key]),
+    if head.expire_ms != change.old.and_then(|old| old.head.expire_ms) {
+        write_expiry(change, out);
     }
     Ok(())
+}
+
+fn write_expiry(change: Change<'_>, out: &mut Commands) {
+    match change.new.head.expire_ms {
+        Some(at) => out.push(&[b"PEXPIREAT", change.name.user(), at.to_string().as_bytes()]),
+        None => out.push(&[b"PERSIST", change.name.user()]),
+    }
 }

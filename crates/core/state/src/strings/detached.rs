@@ -1,4 +1,4 @@
-//! A string that was written whole, in one sub-record, so that its expiry, name and single bytes change without logging it again.
+//! A string that was written whole, in one sub-record, so that its expiry and single bytes change without logging it again.
 //!
 //! ```text
 //!   META       home | length | stored bytes | 2 | patches: (offset u24, byte)…
@@ -7,6 +7,8 @@
 //!
 //! Invariants:
 //! - The fragment exists, and has the string's length.
+//! - A home belongs to one key, and lies in that key's slot: `RENAME` copies the fragment. So an entry that has the META record without
+//!   the fragment changes a value that the key already had.
 //! - The patches lie inside the string, in the order of their offsets. None is dropped until the fragment is written again.
 
 use super::spilled::{Form, Header};
@@ -81,6 +83,10 @@ impl Detached {
         self.patches.as_chunks().0.iter().map(|patch| (offset_of(patch), patch[3]))
     }
 
+    pub(crate) fn has_patches(&self) -> bool {
+        !self.patches.is_empty()
+    }
+
     /// The bytes of `range`, which must lie inside the string.
     pub(super) fn slice(&self, ctx: &Ctx<'_>, range: Range<usize>) -> Outcome<Bytes> {
         let fragment = ctx.get(&self.key)?.ok_or_else(|| damaged("a detached string without its fragment"))?;
@@ -125,24 +131,32 @@ impl Detached {
     /// Writes `value` into a fresh home. The caller writes the META record.
     pub(super) fn create(ctx: &mut Ctx<'_>, name: &Name, value: &[u8]) -> Outcome<Detached> {
         let home = Home { slot: name.slot(), version: ctx.staging()?.allocate_version()? };
-        Detached::new(name, home, 0, Bytes::new()).overwrite(ctx, value)
+        Detached::new(name, home, 0, Bytes::new()).write(ctx, value, None)
     }
 
-    /// Whether a new value of the key may use this home. A renamed key returns to its own slot instead.
-    pub(super) fn is_reusable(&self, name: &Name) -> bool {
-        self.home.slot == name.slot()
+    /// Writes this string into a fresh home of another key, and returns the body of that key's META record.
+    pub(crate) fn copy_to(&self, ctx: &mut Ctx<'_>, to: &Name) -> Outcome<Vec<u8>> {
+        let value = self.slice(ctx, 0..self.len)?;
+        Ok(Detached::create(ctx, to, &value)?.encode())
     }
 
     /// Replaces the fragment. The caller writes the META record.
     pub(super) fn overwrite(self, ctx: &mut Ctx<'_>, value: &[u8]) -> Outcome<Detached> {
+        let old_len = self.len;
+        self.write(ctx, value, Some(old_len))
+    }
+
+    fn write(self, ctx: &mut Ctx<'_>, value: &[u8], old_len: Option<usize>) -> Outcome<Detached> {
         assert!(value.len() <= BYTES_MAX, "a patch can address every byte");
-        ctx.staging()?.put_joined([&self.key[..], value].concat(), self.key.len());
+        let mut key = Bytes::from([&self.key[..], value].concat());
+        let fragment = key.split_off(self.key.len());
+        ctx.staging()?.write_over(key, Some(fragment), old_len);
         Ok(Detached { len: value.len(), patches: Bytes::new(), ..self })
     }
 
     /// Deletes the fragment.
     pub(crate) fn delete(&self, ctx: &mut Ctx<'_>) -> Outcome<()> {
-        ctx.staging()?.delete(owned(&self.key));
+        ctx.staging()?.write_over(owned(&self.key), None, Some(self.len));
         Ok(())
     }
 }

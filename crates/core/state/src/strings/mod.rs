@@ -29,7 +29,7 @@ use command::{Command, MAX_STRING_BYTES, MAX_VALUE_BYTES, Reply};
 pub(crate) use chunked::{Chunked, PAGE_BYTES, trimmed};
 pub(crate) use detached::Detached;
 pub(crate) use editor::Editor;
-pub(crate) use replicate::{has_shrunk, replicate, whole_value};
+pub(crate) use replicate::{has_shrunk, is_remembered, replicate, replicate_patches, whole_value};
 pub(crate) use spilled::{spilled_head, stored_bytes};
 pub(crate) use value::{Value, load, read};
 pub(crate) use whole::{put, put_changed, put_head};
@@ -73,7 +73,8 @@ fn get(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
 }
 
 fn strlen(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
-    let len = Value::read(ctx, &cmd.args[1])?.map_or(0, |v| v.len());
+    let name = ctx.name(&cmd.args[1])?;
+    let len = ctx.read(&name)?.map(|record| Value::of(&name, record)).transpose()?.map_or(0, |value| value.len());
     Ok(Reply::Integer(len as i64))
 }
 

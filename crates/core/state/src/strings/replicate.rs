@@ -1,9 +1,10 @@
 //! The commands that repeat a change of a string on a [replica](crate::replication).
 
-use super::chunked::{Chunked, PAGE_BYTES, fragment_range};
+use super::chunked::{PAGE_BYTES, fragment_range};
 use super::{Detached, Value};
-use crate::records::Part;
+use crate::records::{Name, Part, Record};
 use crate::replication::{Change, Commands, Discontinuity, Translated};
+use crate::reply::Outcome;
 use bytes::Bytes;
 
 /// The string before and after the change.
@@ -27,29 +28,27 @@ pub(crate) fn has_shrunk(change: Change<'_>) -> Result<bool, Discontinuity> {
     values(change).map(|(old, new)| new.len() < old.len())
 }
 
-/// Repeats a change that has no [`whole_value`].
-pub(crate) fn replicate(change: Change<'_>, out: &mut Commands) -> Translated {
-    match values(change)? {
-        (Value::Detached(old), Value::Detached(new)) => {
-            replicate_patches(change.name.user(), &old, &new, out);
-            Ok(())
-        }
-        (old, Value::Chunked(new)) => replicate_chunks(change, old.len(), &new, out),
-        _ => Err(Discontinuity::Rewritten),
-    }
+/// Whether a translation needs this spilled value's record for its next change. A detached string has that only for its patches.
+pub(crate) fn is_remembered(name: &Name, record: &Record) -> Outcome<bool> {
+    Ok(Detached::decode(name, record)?.is_none_or(|string| string.has_patches()))
 }
 
-fn replicate_patches(key: &[u8], old: &Detached, new: &Detached, out: &mut Commands) {
-    let known = Vec::from_iter(old.patches());
+/// Repeats a change that has no [`whole_value`], if the string is detached. Returns whether it is.
+pub(crate) fn replicate_patches(change: Change<'_>, out: &mut Commands) -> Result<bool, Discontinuity> {
+    let (old, Value::Detached(new)) = values(change)? else { return Ok(false) };
+    let known = if let Value::Detached(old) = old { Vec::from_iter(old.patches()) } else { Vec::new() };
     let added = Vec::from_iter(new.patches().filter(|patch| known.binary_search(patch).is_err()));
     for run in added.chunk_by(|(at, _), (next, _)| at + 1 == *next) {
         let bytes = Vec::from_iter(run.iter().map(|(_, byte)| *byte));
-        out.push(&[b"SETRANGE", key, run[0].0.to_string().as_bytes(), &bytes]);
+        out.push(&[b"SETRANGE", change.name.user(), run[0].0.to_string().as_bytes(), &bytes]);
     }
+    Ok(true)
 }
 
-fn replicate_chunks(change: Change<'_>, old_len: usize, chunked: &Chunked, out: &mut Commands) -> Translated {
-    let (key, new_len) = (change.name.user(), chunked.len);
+/// Repeats a change of a chunked string.
+pub(crate) fn replicate(change: Change<'_>, out: &mut Commands) -> Translated {
+    let (old, Value::Chunked(chunked)) = values(change)? else { return Err(Discontinuity::Rewritten) };
+    let (key, old_len, new_len) = (change.name.user(), old.len(), chunked.len);
     if change.old.is_none() {
         let fragments = change.parts.of(Part::Fragment).filter_map(|(_, value)| value);
         if fragments.map(|value| chunked.record_bytes(value)).sum::<usize>() != chunked.stored {

@@ -36,10 +36,13 @@ impl Value {
         })
     }
 
-    /// The string under a key of the connection's database.
+    /// The string under a key of the connection's database. A detached one is loaded, since it may be visited many times.
     pub(crate) fn read(ctx: &mut Ctx<'_>, user: &[u8]) -> Outcome<Option<Value>> {
         let name = ctx.name(user)?;
-        ctx.read(&name)?.map(|record| Value::of(&name, record)).transpose()
+        Ok(match ctx.read(&name)?.map(|record| Value::of(&name, record)).transpose()? {
+            Some(value @ Value::Detached(_)) => Some(Value::Plain(value.into_bytes(ctx)?)),
+            value => value,
+        })
     }
 
     pub(crate) fn len(&self) -> usize {

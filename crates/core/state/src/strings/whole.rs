@@ -8,15 +8,22 @@ use crate::ctx::Ctx;
 use crate::env::Formats;
 use crate::records::{Flags, Head, Name, Record, Type};
 use crate::reply::Outcome;
+use crate::subjects;
 
 /// A longer string leaves the META record, which every change of its expiry logs again.
-const PLAIN_BYTES_MAX: usize = 8 * 1024;
+const PLAIN_BYTES_MAX: usize = 6 * 1024;
 
 /// Whether a string of this length is detached. A site's cells need the plain record of an expired string.
 fn is_detached(ctx: &Ctx<'_>, len: usize) -> bool {
     (PLAIN_BYTES_MAX + 1..=detached::BYTES_MAX).contains(&len)
         && ctx.env.allows(Formats::DetachedStrings)
         && ctx.journal.is_off()
+}
+
+/// Whether a new value may take the home of the old one. A backup that has shredded one value of a home restores no later one, and a
+/// transaction's run does not know the subjects of other shards.
+fn may_reuse_home(ctx: &mut Ctx<'_>) -> Outcome<bool> {
+    Ok(ctx.speculation.is_none() && !subjects::are_in_use(ctx)?)
 }
 
 /// Writes a whole string, replacing `old` of any type.
@@ -36,7 +43,7 @@ fn put_large(ctx: &mut Ctx<'_>, name: &Name, old: Option<&Record>, head: Head, v
     let head = spilled_head(head.expire_ms);
     let old_string = old.filter(|old| old.head.kind == Type::String).map(|old| Value::of(name, old.clone()));
     match old_string.transpose()? {
-        Some(Value::Detached(string)) if !is_chunked && string.is_reusable(name) => {
+        Some(Value::Detached(string)) if !is_chunked && may_reuse_home(ctx)? => {
             let body = string.overwrite(ctx, value)?.encode();
             ctx.update(name, old, head, &[&body])
         }

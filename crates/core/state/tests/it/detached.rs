@@ -18,19 +18,18 @@ fn add_elements(shard: &mut Shard, count: usize) {
 }
 
 #[test]
-fn no_change_of_an_expiry_or_a_name_logs_the_value() {
-    for size in [8_193, 50_000, 1 << 20] {
+fn no_change_of_an_expiry_logs_the_value() {
+    for size in [6_145, 50_000, 1 << 20] {
         let (mut shard, mut rng) = (new(), Rng::new(1));
         let value = Bytes::from_iter((0..size).map(|at| if at % 20_000 < 8_000 { rng.next_u64() as u8 } else { 0 }));
         shard.run(&command(&[&b"SET"[..], b"k", &value]).unwrap());
-        for line in ["EXPIRE k 100", "PEXPIRE k 300000", "PERSIST k", "GETEX k EX 400", "RENAME k l", "EXPIRE l 500 GT"]
-        {
+        for line in ["EXPIRE k 100", "PEXPIRE k 300000", "PERSIST k", "GETEX k EX 400", "EXPIRE k 500 GT"] {
             assert!(cost(&mut shard, line).0 < 250, "{line} on {size} bytes");
         }
-        expect(&mut shard, &format!("TTL l => 500\nSTRLEN l => {size}\nOBJECT ENCODING l => \"raw\""));
-        assert!(reply(&mut shard, "GET l") == Reply::Bulk(value));
+        expect(&mut shard, &format!("TTL k => 500\nSTRLEN k => {size}\nOBJECT ENCODING k => \"raw\""));
+        assert!(reply(&mut shard, "GET k") == Reply::Bulk(value));
         assert!(
-            matches!(reply(&mut shard, "MEMORY USAGE l"), Reply::Integer(bytes) if (size..size + 200).contains(&bytes))
+            matches!(reply(&mut shard, "MEMORY USAGE k"), Reply::Integer(bytes) if (size..size + 200).contains(&bytes))
         );
         sweep_and_check(&mut shard);
         shard.env.now_ms += 500_001;
@@ -46,6 +45,7 @@ fn replacing_or_deleting_it_leaves_no_garbage() {
         ("SET k small", 0),
         ("DEL k", 0),
         ("RENAME other k", 0),
+        ("RENAME k other", 1),
         ("MOVE k 1", 1),
         ("SETRANGE k 9 x", 4),
         ("SET k \"w\"*1048577", 129),
@@ -68,7 +68,7 @@ fn a_plain_string_of_an_earlier_release_is_detached_by_its_first_expiry_after_th
     expect(&mut shard, "SET k \"v\"*50000 => OK\nEXPIRE k 100 => 1\nEXPIRE k 200 => 1\nPFADD h new elements => 1");
     assert_eq!(sub_records(&mut shard), 0, "the earlier release reads every record");
     shard.env.formats = Formats::DetachedStrings;
-    expect(&mut shard, "SET small \"v\"*8192 => OK\nEXPIRE small 9 => 1\nEXPIRE k 300 => 1");
+    expect(&mut shard, "SET small \"v\"*6144 => OK\nEXPIRE small 9 => 1\nEXPIRE k 300 => 1");
     assert_eq!(sub_records(&mut shard), 1);
     assert!(cost(&mut shard, "EXPIRE k 400").0 < 250);
     expect(&mut shard, "TTL k => 400\nBITCOUNT k => 250000");

@@ -44,8 +44,9 @@ impl Replica {
     }
 
     /// Loads a missed read into the caches: a record, or the first `range_bytes` of a range. It waits for the disk, and holds no lock.
-    pub fn fetch(&self, miss: &Miss, range_bytes: usize) {
-        self.fetch_with(|engine| miss.fetch(engine, range_bytes));
+    /// Returns the record, if it is one.
+    pub fn fetch<'m>(&self, miss: &'m Miss, range_bytes: usize) -> Option<(&'m [u8], Bytes)> {
+        self.fetch_with(|engine| miss.fetch(engine, range_bytes))
     }
 
     /// Whether a miss from [`ReadGuard::possible_miss`] really needs the disk.
@@ -55,15 +56,20 @@ impl Replica {
     }
 
     /// Caches the record that `read` finds, unless a write or a flush may have replaced it meanwhile.
-    pub(super) fn fetch_with<'k>(&self, read: impl FnOnce(&dyn View) -> Option<(&'k [u8], Bytes)>) {
+    pub(super) fn fetch_with<'k>(
+        &self,
+        read: impl FnOnce(&dyn View) -> Option<(&'k [u8], Bytes)>,
+    ) -> Option<(&'k [u8], Bytes)> {
         let stage = |state: &State| (state.owner, state.flushed.index);
         let before = stage(&self.state.read_recursive());
-        let Some((key, value)) = read(self.shared.raw_engine.as_ref()) else { return };
+        let (key, value) = read(self.shared.raw_engine.as_ref())?;
         let state = self.state.read_recursive();
-        let Some(probe) = key.strip_prefix(&self.prefix(&state)).map(|key| self.shared.probe(key)) else { return };
+        let key = key.strip_prefix(&self.prefix(&state))?;
+        let probe = self.shared.probe(key);
         if stage(&state) == before && state.check().is_ok() && state.tables().all(|table| table.get(probe).is_none()) {
             state.cache.fill(state.owner, probe, &value);
         }
+        Some((key, value))
     }
 }
 
@@ -168,7 +174,7 @@ impl Piecemeal<'_> {
 
     /// Waits for the disk without the lock.
     fn fetch(&self, miss: &Miss, range_bytes: usize) -> Result<(), EngineError> {
-        waiting::before_waiting().map(|()| self.0.fetch(miss, range_bytes))
+        waiting::before_waiting().map(|()| drop(self.0.fetch(miss, range_bytes)))
     }
 
     fn look_up<T>(&self, read: impl Fn(ReadGuard<'_>) -> Result<T, EngineError>) -> Result<T, EngineError> {

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use state::cross_shard::owner_of_copy;
 use state::records::coordination::{Current, Former, current_key, former_key, user_key};
 use state::records::privacy::tag_key;
-use state::records::{Garbage, Kind, Record, user_key_of_meta};
+use state::records::{Garbage, Kind, Part, Record, user_key_of_meta};
 use std::ops::ControlFlow;
 use storage::{EngineError, Op, View};
 
@@ -30,6 +30,11 @@ pub fn collection_of_sub(record: &[u8]) -> Option<Collection> {
 pub fn collection_of(op: &Op) -> Option<Collection> {
     let (Op::Put(record, _) | Op::Delete(record)) = op else { return None };
     collection_of_sub(record)
+}
+
+/// Whether a change deletes a Fragment of a string. Its key has only numbers, and so belongs to no subject.
+pub fn deletes_fragment(op: &Op) -> bool {
+    matches!(op, Op::Delete(key) if is(key, Kind::Sub) && key.get(1 + COLLECTION_BYTES) == Some(&(Part::Fragment as u8)))
 }
 
 /// The collection that a Meta record points to.

@@ -46,7 +46,7 @@ impl<'a> Owners<'a> {
             let mut wanted = BTreeSet::new();
             for batch in batches {
                 owners.learn(batch)?;
-                wanted.extend(batch.ops.iter().filter_map(collection_of));
+                wanted.extend(batch.ops.iter().filter(|op| !names::deletes_fragment(op)).filter_map(collection_of));
             }
             wanted.retain(|collection| !owners.collections.contains_key(collection));
             let staged = if wanted.is_empty() { Vec::new() } else { names::staged_copies(view)? };
@@ -118,6 +118,7 @@ impl<'a> Owners<'a> {
         let key = match op {
             Op::Put(key, value) if is(key, Kind::Tag) => return self.of_tag(value),
             Op::Put(key, value) => names::staged_copy(key, value).map_or(&key[..], |(_, future_key)| future_key),
+            Op::Delete(_) if names::deletes_fragment(op) => return Ok(None),
             Op::Delete(key) => &key[..],
             Op::DeleteRange(..) => return Ok(None),
         };

@@ -135,6 +135,18 @@ pub enum Error {
     OutcomeUnknown(Box<Error>),
 }
 
+/// Refuses a backup with records that a node of an earlier release could not read, if the target may have such a node.
+fn check_formats(source: &cluster::ClusterMap, target: &cluster::ClusterMap) -> Result<(), Error> {
+    let (needed, found) = (source.cluster_version, target.cluster_version);
+    let gates = [cluster::Feature::ExtendedFormats, cluster::Feature::DetachedStrings];
+    if gates.into_iter().any(|gate| needed.allows(gate) && !found.allows(gate)) {
+        let why =
+            format!("the backup has cluster version {needed}, and this cluster {found}; finalize its upgrade first");
+        return Err(Error::Usage(why));
+    }
+    Ok(())
+}
+
 /// Runs a restore to its end.
 ///
 /// # Errors
@@ -146,14 +158,7 @@ pub fn run(archive: &Archive, client: &dyn Target, options: &Options, control: &
     let erasures = SourceErasures::open(archive, &plan, options)?;
     let selections = request::selections(&plan, options)?;
     let target = client.map()?;
-    // A node of an earlier release could not read the records of these formats.
-    let is_missing = |feature| plan.map.cluster_version.allows(feature) && !target.cluster_version.allows(feature);
-    if [cluster::Feature::ExtendedFormats, cluster::Feature::DetachedStrings].into_iter().any(is_missing) {
-        let (needed, found) = (plan.map.cluster_version, target.cluster_version);
-        let why =
-            format!("the backup has cluster version {needed}, and this cluster {found}; finalize its upgrade first");
-        return Err(Error::Usage(why));
-    }
+    check_formats(&plan.map, &target)?;
     // A standby does not release its namespaces, so waiting for them is futile.
     if target.standby().is_some() && selections.iter().any(|selection| selection.source == selection.target) {
         let why = "this cluster is a standby; promote it with `polder backup restore --promote --from URL`";

@@ -304,6 +304,18 @@ fn a_collection_that_was_renamed_away_from_the_subject_is_left_out_and_counted()
     assert_eq!(f.load(&batches).run("DBSIZE"), Reply::Integer(0));
 }
 
+#[test]
+fn a_detached_string_that_was_renamed_away_from_the_subject_is_restored() {
+    let mut f = with_large_hash("other");
+    f.shard.run(&format!("SET user:person1:s {:09000}", 7));
+    f.shard.run("RENAME user:person1:s shared");
+    let renamed = f.shard.index();
+    f.erase();
+    let (batches, left_out) = f.restore(renamed);
+    assert_eq!(left_out.incomplete_keys, 0);
+    assert_eq!(f.load(&batches).run("GET shared"), Reply::Bulk(format!("{:09000}", 7).into()));
+}
+
 /// A full backup that has the staged copy of a subject's hash. Also returns the entry that adopts the copy.
 fn with_staged_copy(subject: &str, is_sealed: bool) -> (Fixture, Batch) {
     let mut source = Shard::new(Layout::Colocated, Records::default());

@@ -31,7 +31,7 @@ fn command(rng: &mut Rng, p: &str, subject: &str) -> String {
         |before: &str, after: &str| String::from_iter((0..count).map(|n| format!(" {before} {} {after}", member(n))));
     let (one, other) = (member(n), member(below(rng, 1_000)));
     match below(rng, 20) {
-        0 => format!("SET {p}string {other}"),
+        0 => format!("SET {p}string {}", other.repeat(if n < 5 { 1 } else { 60 })),
         1 => format!("SETRANGE {p}string {} {other}", n * 2_000),
         2 => format!("RPUSH {p}list {}", many("", "")),
         3 => format!("LSET {p}list {n} {other}"),

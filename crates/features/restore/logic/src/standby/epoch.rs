@@ -68,6 +68,12 @@ impl<'a> EpochWriter<'a> {
         Ok(true)
     }
 
+    /// The standby's map. Fails if its cluster version is too low for the plan's records.
+    pub fn target_for(&self, plan: &Plan) -> Result<cluster::ClusterMap, Error> {
+        let target = self.connection.call(None, |client| client.map())?;
+        crate::check_formats(&plan.map, &target).map(|()| target)
+    }
+
     /// Fails if the epoch has ended.
     pub fn describe(&self) -> Result<Restore, Error> {
         self.check_epoch(self.connection.renew(self.restore)?)
@@ -86,7 +92,7 @@ impl<'a> EpochWriter<'a> {
         let mut kept: BTreeMap<u32, Option<u16>> = saved.map(|mirror| (mirror.shard, None)).collect();
         kept.extend(plan.shards.iter().filter_map(|s| Some((continued.get(&s.id.0)?.shard, Some(s.slots.start)))));
         let selections = request::selections(plan, self.options)?;
-        let target = self.connection.call(None, |client| client.map())?;
+        let target = self.target_for(plan)?;
         (self.sequence, self.is_settled) = (self.sequence + 1, false);
         let request = ArrangeStandby {
             epoch: self.identity.epoch,

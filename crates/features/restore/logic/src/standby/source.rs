@@ -113,6 +113,9 @@ impl<'a> Source<'a> {
         if let Some(shard) = step.missing.first() {
             return Ok(Followed::Broken(format!("the archive no longer has the log of shard {}", shard.0)));
         }
+        if step.plan.map.cluster_version > from.map.cluster_version {
+            writer.target_for(&step.plan)?;
+        }
         match self.read(&step.plan, mirrors)? {
             Ok(entries) => self.apply(writer, from, step, entries).map(|()| Followed::Advanced),
             Err(why) => Ok(Followed::Broken(why.to_owned())),
