@@ -171,7 +171,7 @@ fn detached_strings_are_fetched_with_their_keys_unless_only_the_key_is_needed() 
         bench.tell(StateInput::Fetched(fetch.fetched))
     };
     assert_eq!(fetch_once(&mut bench, &mget(0..30)), "a=[30] ");
-    assert_eq!(fetch_once(&mut bench, &mget(30..60).replace("MGET", "EXISTS")), "a=30 ");
+    assert_eq!(bench.ask('a', &mget(30..60).replace("MGET", "EXISTS")) + &bench.finish(), "a=30 ");
     assert_eq!(fetch_once(&mut bench, &mget(30..60)), "a=[30] ");
     assert!(!bench.has_waited);
 }
