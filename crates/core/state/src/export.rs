@@ -22,6 +22,8 @@ use storage::{Batch, EngineError, View};
 /// Records that one scan collects, at most, and the size at which it stops earlier.
 const PAGE_RECORDS: usize = 512;
 const PAGE_BYTES: usize = 1 << 20;
+/// An empty plain string. In an outline it stands for a detached string that the snapshot omits.
+const OMITTED_STRING: &[u8] = &[Type::String as u8];
 /// With up to this many expiring keys, looking each one up is faster than reading all keys.
 const EXPIRY_LOOKUPS_MAX: usize = 10_000;
 /// Redis refuses a file in which a hash field expires later.
@@ -154,7 +156,14 @@ impl<'a> ShardExport<'a> {
             for kind in [Kind::Directory, Kind::Garbage, Kind::Library] {
                 visit_prefix(ctx, &[kind as u8], &mut visit)?;
             }
-            each_key(ctx, |ctx, name, record| {
+            each_stored_key(ctx, |ctx, name, record| {
+                if ctx.is_gone(&record) {
+                    // A transaction that has pinned the key may still renew it.
+                    if strings::Detached::decode(name, &record)?.is_some() {
+                        visit(name.record(), OMITTED_STRING);
+                    }
+                    return Ok(Continue(()));
+                }
                 let is_remembered = strings::is_remembered(name, &record)?;
                 let Some(home) = record.home()?.filter(|_| is_remembered) else { return Ok(Continue(())) };
                 let mut value = Vec::new();
@@ -217,8 +226,19 @@ fn visit_prefix(ctx: &Ctx<'_>, prefix: &[u8], visit: &mut impl FnMut(&[u8], &[u8
     visited.map(drop)
 }
 
-/// Visits the unexpired keys in the slots that the shard holds. Slots that a split gave away may still have records.
+/// Visits the unexpired keys in the slots that the shard holds.
 fn each_key(
+    ctx: &mut Ctx<'_>,
+    mut visit: impl FnMut(&Ctx<'_>, &Name, Record) -> Outcome<ControlFlow<()>>,
+) -> Outcome<()> {
+    each_stored_key(
+        ctx,
+        |ctx, name, record| if ctx.is_gone(&record) { Ok(Continue(())) } else { visit(ctx, name, record) },
+    )
+}
+
+/// The same with the expired keys. Slots that a split gave away may still have records.
+fn each_stored_key(
     ctx: &mut Ctx<'_>,
     mut visit: impl FnMut(&Ctx<'_>, &Name, Record) -> Outcome<ControlFlow<()>>,
 ) -> Outcome<()> {
@@ -226,11 +246,7 @@ fn each_key(
     for db in ctx.databases()? {
         let range = records::slots_range(Kind::Meta, ctx.keyspace(db)?, slots);
         let flow = each_record(ctx, range, |key, value| {
-            let record = Record::decode(value)?;
-            if ctx.is_gone(&record) {
-                return Ok(Continue(()));
-            }
-            visit(ctx, &records::meta_of_locator(db, &key[1..]), record)
+            visit(ctx, &records::meta_of_locator(db, &key[1..]), Record::decode(value)?)
         })?;
         if flow.is_break() {
             break;

@@ -78,7 +78,7 @@ pub fn possible_misses<'a>(
 /// Whether a command may read the bytes of a string, and not only its key's record.
 #[must_use]
 pub fn reads_strings(cmd: &Command) -> bool {
-    let groups = [Group::String, Group::Bitmap, Group::HyperLogLog, Group::Scripting];
+    let groups = [Group::String, Group::Bitmap, Group::HyperLogLog];
     groups.contains(&cmd.spec.group) && !cmd.spec.has(Trait::OverwritesString)
 }
 

@@ -9,7 +9,7 @@ use crate::records::{Name, Part, Record, Type};
 use crate::streams::KnownGroups;
 use crate::{hashes, lists, sets, streams, strings, zsets};
 use bytes::Bytes;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A larger staged copy is not kept, so its adoption is a discontinuity.
 const STAGED_BYTES_MAX: usize = 64 << 20;
@@ -23,6 +23,8 @@ pub(super) struct Catalog(BTreeMap<u16, Database>);
 struct Database {
     homes: BTreeMap<Bytes, HomeKey>,
     collections: BTreeMap<HomeKey, Collection>,
+    /// The detached strings that had expired at the snapshot, and have not changed since.
+    omitted: BTreeSet<Bytes>,
     /// `None` for a copy of which records are missing.
     staged: BTreeMap<HomeKey, Option<Staged>>,
 }
@@ -49,6 +51,9 @@ impl Catalog {
                 .staged
                 .extend(staged.into_iter().filter(|(_, is_staged)| *is_staged).map(|(home, _)| (home, None)));
             for (name, record) in keys.into_iter().filter_map(|(name, record)| Some((name, record?))) {
+                if record.home()?.is_none() {
+                    database.omitted.insert(copy(name.user()));
+                }
                 database.remember(name, &record, KnownGroups::default())?;
             }
             for (home, parts) in parts {
@@ -85,6 +90,7 @@ impl Database {
         let earlier = self.release(&keys)?;
         rename(&keys, &earlier, out);
         for ((name, record), old) in keys.into_iter().zip(earlier) {
+            let was_omitted = self.omitted.remove(name.user());
             let Some(record) = record else {
                 out.push(&[b"DEL", name.user()]);
                 continue;
@@ -93,6 +99,9 @@ impl Database {
                 Some(home) => self.adopt(home, parts.remove(&home).unwrap_or_default())?,
                 None => Parts::default(),
             };
+            if was_omitted && parts.0.is_empty() && record.home()?.is_some() {
+                return Err(Discontinuity::Rewritten);
+            }
             let (old, mut groups) = old.map(|old| (Some(old.record), old.groups)).unwrap_or_default();
             write(Change { name: &name, old: old.as_ref(), new: &record, parts: &parts }, &mut groups, out)?;
             self.remember(name, &record, groups)?;

@@ -2,14 +2,15 @@
 //!
 //! ```text
 //!   META       home | length | stored bytes | 2 | patches: (offset u24, byte)…
-//!   fragment   the bytes as they were last written whole
+//!   fragment   the bytes as they were written whole
 //! ```
 //!
 //! Invariants:
-//! - The fragment exists, and has the string's length.
+//! - The fragment exists, has the string's length, and is written once. A backup that has shredded a record of a home restores nothing
+//!   later in it, so a new value gets a new home.
 //! - A home belongs to one key, and lies in that key's slot: `RENAME` copies the fragment. So an entry that has the META record without
 //!   the fragment changes a value that the key already had.
-//! - The patches lie inside the string, in the order of their offsets. None is dropped until the fragment is written again.
+//! - The patches lie inside the string, in the order of their offsets. None is ever dropped.
 
 use super::spilled::{Form, Header};
 use crate::ctx::{Ctx, owned};
@@ -20,7 +21,7 @@ use std::ops::Range;
 
 /// The longest detached string.
 pub(super) const BYTES_MAX: usize = 1 << 20;
-/// A change that needs more patches writes the fragment again.
+/// A change that needs more patches writes a new fragment.
 const PATCHES_MAX: usize = 128;
 /// Equal blocks of this size are skipped with one comparison.
 const COMPARED_BYTES: usize = 256;
@@ -130,28 +131,19 @@ impl Detached {
 
     /// Writes `value` into a fresh home. The caller writes the META record.
     pub(super) fn create(ctx: &mut Ctx<'_>, name: &Name, value: &[u8]) -> Outcome<Detached> {
+        assert!(value.len() <= BYTES_MAX, "a patch can address every byte");
         let home = Home { slot: name.slot(), version: ctx.staging()?.allocate_version()? };
-        Detached::new(name, home, 0, Bytes::new()).write(ctx, value, None)
+        let string = Detached::new(name, home, value.len(), Bytes::new());
+        let mut key = Bytes::from([string.key(), value].concat());
+        let fragment = key.split_off(string.key.len());
+        ctx.staging()?.write_over(key, Some(fragment), None);
+        Ok(string)
     }
 
     /// Writes this string into a fresh home of another key, and returns the body of that key's META record.
     pub(crate) fn copy_to(&self, ctx: &mut Ctx<'_>, to: &Name) -> Outcome<Vec<u8>> {
         let value = self.slice(ctx, 0..self.len)?;
         Ok(Detached::create(ctx, to, &value)?.encode())
-    }
-
-    /// Replaces the fragment. The caller writes the META record.
-    pub(super) fn overwrite(self, ctx: &mut Ctx<'_>, value: &[u8]) -> Outcome<Detached> {
-        let old_len = self.len;
-        self.write(ctx, value, Some(old_len))
-    }
-
-    fn write(self, ctx: &mut Ctx<'_>, value: &[u8], old_len: Option<usize>) -> Outcome<Detached> {
-        assert!(value.len() <= BYTES_MAX, "a patch can address every byte");
-        let mut key = Bytes::from([&self.key[..], value].concat());
-        let fragment = key.split_off(self.key.len());
-        ctx.staging()?.write_over(key, Some(fragment), old_len);
-        Ok(Detached { len: value.len(), patches: Bytes::new(), ..self })
     }
 
     /// Deletes the fragment.

@@ -124,21 +124,16 @@ impl ProposalBuilder {
     }
 }
 
-/// Whether a rule or a tag gives keys of the shard to subjects.
-pub(crate) fn are_in_use(ctx: &mut Ctx<'_>) -> Outcome<bool> {
+/// Logs the Meta records of a command's large keys again, after it wrote Sub records. Sub records do not name their
+/// key, and a backup must know their subject even if the key is gone when it archives the entry.
+#[inline(never)]
+pub(crate) fn log_owners(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome<()> {
     let staging = ctx.staging()?;
     let has_tags = match staging.overlay.numbers.has_tags {
         Some(known) => known,
         None => *staging.overlay.numbers.has_tags.insert(tags::exist(staging.base)?),
     };
-    Ok(has_tags || !staging.matcher()?.subjects.is_empty())
-}
-
-/// Logs the Meta records of a command's large keys again, after it wrote Sub records. Sub records do not name their
-/// key, and a backup must know their subject even if the key is gone when it archives the entry.
-#[inline(never)]
-pub(crate) fn log_owners(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome<()> {
-    if !are_in_use(ctx)? {
+    if !has_tags && staging.matcher()?.subjects.is_empty() {
         return Ok(());
     }
     for key in cmd.keys() {

@@ -26,10 +26,14 @@ fn ask(shard: &mut Shard, words: &[&[u8]]) -> Reply {
 
 /// A translator that goes on from the shard's present state.
 fn translator_of(shard: &mut Shard, options: ExportOptions) -> Translator {
+    translator_at(shard, options, 0)
+}
+
+fn translator_at(shard: &mut Shard, options: ExportOptions, stamp_ms: u64) -> Translator {
     shard.settle();
     shard.applied = Some(Vec::new());
     let (mut translator, mut ops) = (Translator::new(options, "marker".into()), Vec::new());
-    let export = ShardExport::new(&shard.base, Layout::Colocated, SlotRange::ALL, 0, options).unwrap();
+    let export = ShardExport::new(&shard.base, Layout::Colocated, SlotRange::ALL, stamp_ms, options).unwrap();
     export.outline(|key, value| ops.push(Op::Put(Bytes::copy_from_slice(key), Bytes::copy_from_slice(value)))).unwrap();
     translator.load(SHARD, SlotRange::ALL, &Batch { ops }).unwrap();
     translator
@@ -202,6 +206,19 @@ fn a_replica_follows_detached_strings_and_their_patches() {
                 pair.translator = translator_of(&mut pair.master, options());
             }
         }
+    }
+}
+
+#[test]
+fn renewing_a_detached_string_that_the_snapshot_omitted_needs_a_new_snapshot() {
+    for (line, is_followed) in [("PERSIST k", false), ("DEL k", true), ("SET k \"w\"*9000", true)] {
+        let mut pair = Pair::new(Pace { group: 1, lag: 0 });
+        pair.run("SET k \"v\"*9000 PX 100");
+        // A transaction that has pinned the key runs at a time before the snapshot's.
+        let later_ms = pair.master.env.now_ms + 200;
+        pair.translator = translator_at(&mut pair.master, options(), later_ms);
+        pair.run(line);
+        assert_eq!(pair.catch_up().is_ok(), is_followed, "{line}");
     }
 }
 

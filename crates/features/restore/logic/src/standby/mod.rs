@@ -79,6 +79,7 @@ fn check_new(archive: &Archive, client: &dyn Target, target: &ClusterMap, option
     if request::is_own_backup(&plan, target) {
         return Err(Error::Usage("this cluster wrote these backups; a standby is a second, empty cluster".to_owned()));
     }
+    crate::check_formats(&plan.map, target)?;
     SourceErasures::open(archive, &plan, options)?;
     let request = request::begin(&plan, &request::selections(&plan, options)?, target, options);
     let used = client.begin_restore(&BeginRestore { dry_run: true, replace: true, ..request })?.replaces;
