@@ -16,6 +16,8 @@ use storage::log::{Damage, LogError, LogWriter, Record, WriteSet};
 const ROUND_BYTES_TARGET: usize = 64 * 1024 * 1024;
 /// How long the thread waits for work before it looks for segments to free.
 const IDLE: Duration = Duration::from_millis(200);
+/// How long after its last record the log writes a proof. That fills up a block, which a trickle of writes should not do each time.
+const PROOF_DELAY: Duration = Duration::from_secs(3);
 /// How often segments are reclaimed under load: after so many rounds or bytes, and sooner on a full disk.
 const RECLAIM_ROUNDS: u64 = 512;
 const RECLAIM_BYTES: usize = 64 * 1024 * 1024;
@@ -61,8 +63,9 @@ impl<D: Disk> LogThread<D> {
         let (mut rounds, mut written, mut reclaim_at) = (0, 0, clock::now() + RECLAIM_INTERVAL);
         // Since free space was last measured.
         let (mut unmeasured_bytes, mut measure_at) = (0, Mono(0));
-        // The records that recovery has found may lack their proof.
-        let mut marked = false;
+        let mut marked = true;
+        // The records that recovery has found may lack their proof too.
+        let mut proof_at = Some(clock::now() + PROOF_DELAY);
         self.report_keys();
         let (mut queued, mut done, mut recorder) = (Vec::new(), Vec::new(), Recorder::default());
         let mut waiting: VecDeque<Batch> = VecDeque::new();
@@ -83,15 +86,17 @@ impl<D: Disk> LogThread<D> {
                     self.inbox().send_and_step(&mut done, Hurry::Now);
                 }
                 (rounds, written, unmeasured_bytes) = (rounds + 1, written + bytes, unmeasured_bytes + bytes as u64);
-                marked = false;
+                (marked, proof_at) = (false, Some(now + PROOF_DELAY));
                 if !waiting.is_empty() {
                     now = clock::now();
                 }
             }
             let probes = !full && self.inbox().probe.load(Relaxed);
-            if idle && (!marked || probes) {
+            let proves = idle && proof_at.take_if(|at| now >= *at).is_some();
+            if idle && (!marked || probes || proves) {
                 // The sync also shows how long the disk takes.
-                now = self.mark(!std::mem::replace(&mut marked, true), &mut waiting, &mut full)?;
+                marked = true;
+                now = self.mark(proves, &mut waiting, &mut full)?;
             }
             let bytes_max = if full { RECLAIM_BYTES_FULL } else { RECLAIM_BYTES };
             if idle || rounds >= RECLAIM_ROUNDS || written >= bytes_max || now > reclaim_at {
@@ -106,7 +111,7 @@ impl<D: Disk> LogThread<D> {
                 self.watch_space(&mut full);
             }
             if stop {
-                return self.mark(!marked, &mut waiting, &mut full).map(drop);
+                return self.mark(proof_at.is_some(), &mut waiting, &mut full).map(drop);
             }
         }
     }
@@ -156,9 +161,10 @@ impl<D: Disk> LogThread<D> {
         }
     }
 
-    /// Syncs an empty round. After new records it proves to the next start that they were synced. Returns when the sync ended.
-    fn mark(&mut self, has_records: bool, waiting: &mut VecDeque<Batch>, full: &mut bool) -> Result<Mono, LogError> {
-        if has_records {
+    /// Syncs an empty round, which shows the next start that all records were synced. If it `proves` that, it lies in a block of its own.
+    /// Returns when the sync ended.
+    fn mark(&mut self, proves: bool, waiting: &mut VecDeque<Batch>, full: &mut bool) -> Result<Mono, LogError> {
+        if proves {
             match self.timed(LogWriter::append_proof) {
                 Ok(()) => return self.sync(0),
                 Err(LogError::Full) => {}
