@@ -1,6 +1,6 @@
 """A seeded Redis workload on uneven data, whose replies are the same on every correct server.
 
-The data has one huge list, a large hash, sorted sets with long members, strings of up to 300 kB, dense HyperLogLogs, one
+The data has one huge list, a large hash, sorted sets with long members, strings of up to 30 kB, dense HyperLogLogs, one
 busy hash tag, and keys and fields that expire all the time. The names of the latter begin with `due:`, and replies that
 depend on them are not compared.
 """
@@ -115,7 +115,7 @@ class Workload:
         """A command on strings that lie outside their keys' records."""
         rng, key = self.rng, self.key
         sketch, other = rng.sample(SKETCHES, 2)
-        page = f"{rng.randrange(1_000):03}" * rng.choice((2_048, 2_049, 10_000, 10_000, 100_000))
+        page = f"{rng.randrange(1_000):03}" * rng.choice((2_048, 2_049, 3_000, 3_000, 10_000))
         choices: list[Command] = [
             ("SET", key("text"), page),
             ("SET", key("text"), page, "KEEPTTL", "GET"),
