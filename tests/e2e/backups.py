@@ -98,7 +98,7 @@ def damage(report, node, folder):
     victim.write_bytes(intact)
     marker = folder / "polder-backup.json"
     original = marker.read_text()
-    marker.write_text(original.replace('"format":1', '"format":3'))
+    marker.write_text(original.replace('"format":1', '"format":4'))
     code, text = message(polder(node, "backup", "list", "--from", folder))
     report.check("a newer format is refused", code == 1 and "newer release" in text, text)
     marker.write_text(original)

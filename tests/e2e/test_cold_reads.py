@@ -141,7 +141,7 @@ def test_a_large_fetch_leaves_threads_for_another_tenants_cold_writes():
     with slow_cluster(SETTINGS, nodes=1) as system:
         node = system.nodes[0]
         with Connection(node.cluster) as client:
-            client.pipeline([("SET", f"other{n}", "v" * 5_000) for n in range(100)])
+            client.pipeline([("SET", f"other{n}", "v" * 4_090) for n in range(100)])
         with Connection(node.redis, timeout=60) as client:
             for first in range(0, 1_000, 100):
                 client.pipeline([("SET", f"k{n}", value(n)) for n in range(first, first + 100)])
@@ -153,7 +153,7 @@ def test_a_large_fetch_leaves_threads_for_another_tenants_cold_writes():
             with system.disk.stalled():
                 client = send(stack, node.redis, ("MGET", *(f"k{n}" for n in range(200))))
                 assert_others_are_served(system, 48)
-                assert ask(node.cluster, "STRLEN", "other70") == 5_000
+                assert ask(node.cluster, "STRLEN", "other70") == 4_090
                 assert b"polder_disk_fetches_total" in system.get(0, "/metrics", timeout=proc.DEADLINE_SECONDS)[1]
             assert client.read() == [value(n) for n in range(200)]
 

@@ -115,7 +115,7 @@ class Workload:
         """A command on strings that lie outside their keys' records."""
         rng, key = self.rng, self.key
         sketch, other = rng.sample(SKETCHES, 2)
-        page = f"{rng.randrange(1_000):03}" * rng.choice((2_048, 2_049, 3_000, 3_000, 10_000))
+        page = f"{rng.randrange(1_000):03}" * rng.choice((1_365, 1_366, 3_000, 3_000, 10_000))
         choices: list[Command] = [
             ("SET", key("text"), page),
             ("SET", key("text"), page, "KEEPTTL", "GET"),

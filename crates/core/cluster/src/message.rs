@@ -191,7 +191,7 @@ pub enum PeerMessage {
     /// The state of the sender's data directory. It is the first message of a link, and is repeated when it changes.
     Directory {
         /// An encoded [`crate::directories::DirectoryRecord`].
-        json: Bytes,
+        record: Bytes,
     },
     /// Asks the receiver for its cluster map.
     MapWanted,

@@ -11,7 +11,7 @@ use crate::reply::{Outcome, WRONG_TYPE, fail, fail_with};
 use crate::scripting::{Deadline, Scripts};
 use crate::sites::Journal;
 use crate::split;
-use crate::staging::Staging;
+use crate::staging::{Staging, split_record};
 use crate::strings::Detached;
 use crate::subjects::retention;
 use crate::wait::Wait;
@@ -417,8 +417,7 @@ impl Ctx<'_> {
     pub(crate) fn put_part(&mut self, mut key: KeyBuf, value: &[u8]) -> Outcome<()> {
         let key_len = key.len();
         key.extend_from_slice(value);
-        let mut key = Bytes::from_owner(key);
-        let value = key.split_off(key_len);
+        let (key, value) = split_record(Bytes::from_owner(key), key_len);
         self.staging()?.put(key, value);
         Ok(())
     }

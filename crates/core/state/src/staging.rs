@@ -318,8 +318,7 @@ impl Staging<'_> {
 
     /// Puts a record whose key is the first `key_len` bytes. Its key and value share that allocation.
     pub(crate) fn put_joined(&mut self, record: Vec<u8>, key_len: usize) {
-        let mut key = Bytes::from(record);
-        let value = key.split_off(key_len);
+        let (key, value) = split_record(record, key_len);
         self.put(key, value);
     }
 
@@ -518,6 +517,14 @@ impl View for Staging<'_> {
     fn scan_reverse(&self, start: &[u8], end: &[u8], visit: Visit<'_>) -> Result<(), EngineError> {
         Staging::scan_reverse(self, start, end, visit)
     }
+}
+
+/// The first `key_len` bytes and the rest, which share one allocation.
+#[inline]
+pub(crate) fn split_record(record: impl Into<Bytes>, key_len: usize) -> (Bytes, Bytes) {
+    let mut key = record.into();
+    let value = key.split_off(key_len);
+    (key, value)
 }
 
 /// A value that is read once per term. Only the check is inlined.

@@ -197,8 +197,8 @@ async fn receive(
                     source.take().into_iter().for_each(|source| node.return_path_up(from, source));
                     if let Some(observer) = &mut observer {
                         observer.observe(node, &message);
-                    } else if let PeerMessage::Directory { json } = &message
-                        && let Some(record) = DirectoryRecord::from_json(json)
+                    } else if let PeerMessage::Directory { record } = &message
+                        && let Ok(record) = DirectoryRecord::decode(record.clone())
                     {
                         node.peers.followed.lock().witness(from, record);
                     }

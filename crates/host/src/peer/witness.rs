@@ -97,7 +97,7 @@ impl Witness {
 
     /// The first message of each link.
     pub(super) fn announcement(&self) -> PeerMessage {
-        PeerMessage::Directory { json: self.ledger.lock().own().to_json().into() }
+        PeerMessage::Directory { record: self.ledger.lock().own().encode() }
     }
 
     /// The ledger as it is now.
@@ -168,9 +168,9 @@ impl Observer {
                     self.noted.retain(|id, _| exists(id));
                 }
             }
-            PeerMessage::Directory { json } => {
+            PeerMessage::Directory { record } => {
                 // A record that does not decode comes from a later release.
-                let Some(record) = DirectoryRecord::from_json(json) else { return };
+                let Ok(record) = DirectoryRecord::decode(record.clone()) else { return };
                 self.witness.ledger.lock().witness(self.peer, record);
                 self.period += 1;
             }

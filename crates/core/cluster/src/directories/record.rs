@@ -1,8 +1,10 @@
 //! What is known of one data directory, and how two such records relate.
 
 use super::Votes;
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
+use stdx::codec::{DecodeError, Put, Reader};
 use stdx::lineage::{Lineage, Relation};
 
 /// A set of shards.
@@ -43,6 +45,20 @@ impl Shards {
             Shards::All => *self = Shards::All,
             Shards::Only(shards) => shards.iter().for_each(|shard| self.insert(*shard)),
         }
+    }
+
+    /// 0 for all shards. Otherwise one more than their number, and their IDs.
+    fn encode_into(&self, out: &mut Vec<u8>) {
+        let Shards::Only(shards) = self else { return out.put_varint(0) };
+        out.put_varint(shards.len() as u64 + 1);
+        shards.iter().for_each(|shard| out.put_varint((*shard).into()));
+    }
+
+    fn decode(reader: &mut Reader) -> Result<Shards, DecodeError> {
+        let Some(count) = reader.varint()?.checked_sub(1) else { return Ok(Shards::All) };
+        let shard =
+            |_| u32::try_from(reader.varint()?).map_err(|_| DecodeError::Malformed("a shard's ID is too large"));
+        (0..count).map(shard).collect::<Result<_, _>>().map(Shards::Only)
     }
 
     fn is_subset(&self, other: &Shards) -> bool {
@@ -189,15 +205,36 @@ impl DirectoryRecord {
         self.is_replaced_by(other) && self.displacement_of(other).is_some_and(|known| self.voted_strong > known.at)
     }
 
-    /// The form in announcements.
+    /// The form in announcements, which a busy node sends to each peer twice a second.
     #[must_use]
-    pub fn to_json(&self) -> Vec<u8> {
-        serde_json::to_vec(self).expect("a record has only numbers")
+    pub fn encode(&self) -> Bytes {
+        let mut out = Vec::with_capacity(64);
+        for number in [self.directory, self.joined, self.base, self.voted, self.voted_strong, self.used_ms] {
+            out.put_varint(number);
+        }
+        self.lineage.encode_into(&mut out);
+        self.replicas.encode_into(&mut out);
+        out.put_varint(self.displaced.len() as u64);
+        for displaced in &self.displaced {
+            [displaced.directory, displaced.joined, displaced.at].into_iter().for_each(|number| out.put_varint(number));
+            displaced.replicas.encode_into(&mut out);
+        }
+        out.into()
     }
 
-    /// Reads what `to_json` wrote.
-    #[must_use]
-    pub fn from_json(json: &[u8]) -> Option<DirectoryRecord> {
-        serde_json::from_slice(json).ok()
+    /// Reads what `encode` wrote. A later release may append fields.
+    ///
+    /// # Errors
+    /// When the bytes are cut short, or a number is out of range.
+    pub fn decode(bytes: Bytes) -> Result<DirectoryRecord, DecodeError> {
+        let reader = &mut Reader::new(bytes);
+        let [directory, joined, base, voted, voted_strong, used_ms] = reader.varints()?;
+        let (lineage, replicas) = (Lineage::decode(reader)?, Shards::decode(reader)?);
+        let mut displaced = Vec::new();
+        for _ in 0..reader.varint()? {
+            let [directory, joined, at] = reader.varints()?;
+            displaced.push(Displaced { directory, joined, at, replicas: Shards::decode(reader)? });
+        }
+        Ok(DirectoryRecord { directory, joined, base, lineage, voted, voted_strong, used_ms, replicas, displaced })
     }
 }

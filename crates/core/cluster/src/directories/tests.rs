@@ -329,6 +329,18 @@ fn the_stored_form_is_stable() {
     assert_eq!(Ledger::from_json(json.as_bytes()), Ok(ledger));
 }
 
+#[test]
+fn an_announcement_keeps_every_field_and_is_refused_when_cut_short() {
+    let mut ledger = Ledger::new(NodeId(1), 10, 2, Shards::Only(BTreeSet::from([5, 300])));
+    start(&mut ledger, 7);
+    let displaced = vec![super::record::Displaced { directory: 11, joined: 3, replicas: Shards::All, at: 4 }];
+    let record = DirectoryRecord { base: 1, voted: 9, voted_strong: 8, used_ms: 6, displaced, ..ledger.own().clone() };
+    let bytes = record.encode();
+    assert_eq!((&bytes[..7], &bytes[15..]), (&[10, 2, 1, 9, 8, 6, 0][..], &[1, 3, 5, 0xac, 2, 1, 11, 3, 4, 0][..]));
+    assert!((0..bytes.len()).all(|len| DirectoryRecord::decode(bytes.slice(..len)).is_err()));
+    assert_eq!(DirectoryRecord::decode([&bytes[..], b"later"].concat().into()).unwrap(), record);
+}
+
 fn follow(gateway: &mut Followed, peer: &Ledger) -> Side {
     let before = gateway.record_of(NodeId(peer.node));
     gateway.meet(before.as_ref(), peer)

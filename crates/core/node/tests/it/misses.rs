@@ -44,7 +44,7 @@ impl Bench {
         bench.role(Role::Leader, TERM);
         bench.commit(Bytes::new());
         for n in 0..KEYS {
-            bench.ask('-', &format!("SET k{n} {n:05000}"));
+            bench.ask('-', &format!("SET k{n} {n:04090}"));
         }
         bench.ask('-', &format!("HSET big {}", Vec::from_iter((0..600).map(|n| format!("f{n} {n:0100}"))).join(" ")));
         bench.finish();
@@ -153,7 +153,7 @@ fn the_keys_of_a_command_and_of_a_pipeline_are_fetched_together() {
     assert_eq!(bench.ask('a', &format!("MGET {}", Vec::from_iter((0..40).map(|n| format!("k{n}"))).join(" "))), "");
     (40..60).for_each(|n| assert_eq!(bench.ask('b', &format!("STRLEN k{n}")), ""));
     assert_eq!(bench.misses(), 60);
-    assert_eq!(bench.finish(), "b=5000 ".repeat(20) + "a=[40] ");
+    assert_eq!(bench.finish(), "b=4090 ".repeat(20) + "a=[40] ");
     assert!(!bench.has_waited);
 }
 
@@ -185,14 +185,14 @@ fn a_pipeline_is_fetched_ahead_only_once() {
         bench.tell(StateInput::Fetched(fetch.fetched));
     }
     assert_eq!(bench.misses(), 1);
-    assert_eq!(bench.finish(), "a=5000 ".repeat(20));
+    assert_eq!(bench.finish(), "a=4090 ".repeat(20));
 }
 
 #[test]
 fn writes_wait_for_the_disk_only_offloaded_and_run_once() {
     let mut bench = Bench::new();
     assert_eq!(bench.ask('a', "APPEND k1 x"), "");
-    assert_eq!(bench.finish(), "a=5001 ");
+    assert_eq!(bench.finish(), "a=4091 ");
     assert_eq!(bench.ask('a', "HDEL big f1 f200 f400 f599 none"), "");
     assert_eq!(bench.offloaded_shards[0].reason(), OffloadReason::Disk);
     assert_eq!(bench.finish() + &bench.ask('a', "HLEN big") + &bench.finish(), "a=4 a=596 ");
@@ -200,7 +200,7 @@ fn writes_wait_for_the_disk_only_offloaded_and_run_once() {
     bench.now = bench.now + Duration::from_secs(11);
     bench.tell(StateInput::Tick);
     bench.finish();
-    assert_eq!(bench.ask('a', "APPEND k1 x"), "a=5002 ", "without misses, writes return to the worker");
+    assert_eq!(bench.ask('a', "APPEND k1 x"), "a=4092 ", "without misses, writes return to the worker");
 }
 
 #[test]
@@ -211,7 +211,7 @@ fn a_script_has_its_keys_fetched_before_it_runs() {
     assert_eq!(bench.ask('a', "EVAL return(redis.call('STRLEN',KEYS[3])) 3 k1 k2 k3"), "");
     let returned = bench.offloaded_shards.pop().unwrap().run(|| (BEGIN, WALL));
     assert_eq!((bench.tell(StateInput::Returned(returned)).as_str(), bench.misses()), ("", 3));
-    assert_eq!(bench.finish(), "a=5000 ");
+    assert_eq!(bench.finish(), "a=4090 ");
 }
 
 #[test]
@@ -243,7 +243,7 @@ fn a_parked_task_is_refused_at_its_deadline() {
     assert_eq!(bench.ask('a', "APPEND k1 x"), "");
     bench.now = bench.now + Duration::from_secs(6);
     assert_eq!(bench.tell(StateInput::Tick) + &bench.finish(), "a:Overloaded ");
-    assert_eq!(bench.ask('a', "STRLEN k1") + &bench.finish(), "a=5000 ");
+    assert_eq!(bench.ask('a', "STRLEN k1") + &bench.finish(), "a=4090 ");
 }
 
 #[test]

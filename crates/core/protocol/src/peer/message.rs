@@ -251,7 +251,7 @@ pub(super) fn put_body(message: &PeerMessage, version: u8, out: &mut Vec<u8>) {
         PeerMessage::MapWanted | PeerMessage::UsersWanted | PeerMessage::TrackingOn | PeerMessage::TrackingOff => {}
         PeerMessage::Map { json: bytes } | PeerMessage::Users { encoded: bytes } => bytes.put(out),
         PeerMessage::MapDeltaWanted { since } => since.put(out),
-        PeerMessage::MapDelta { json } | PeerMessage::Directory { json } => json.put(out),
+        PeerMessage::MapDelta { json: bytes } | PeerMessage::Directory { record: bytes } => bytes.put(out),
         PeerMessage::Forward { id, request } => {
             id.put(out);
             request.put(out);
@@ -371,7 +371,7 @@ fn take_body(kind: u8, version: u8, r: &mut Reader) -> Result<Option<PeerMessage
             PeerMessage::Unblock { shard, number, session: SessionId::read(r)?, how: Unblock::read(r)? }
         }
         tag::PUBLISH => PeerMessage::Publish(Publication::read(r)?),
-        tag::DIRECTORY => PeerMessage::Directory { json: Bytes::read(r)? },
+        tag::DIRECTORY => PeerMessage::Directory { record: Bytes::read(r)? },
         tag::SCRIPT_RUNNING => PeerMessage::ScriptRunning { shard: ShardId::read(r)? },
         tag::PUBLISHING => PeerMessage::Publishing { shard: ShardId::read(r)? },
         tag::LISTEN => PeerMessage::TrackingOn,

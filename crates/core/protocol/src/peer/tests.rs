@@ -324,7 +324,7 @@ fn a_publishing_shard_is_announced_by_its_id() {
 
 #[test]
 fn a_directory_is_announced_from_version_6_on() {
-    let message = PeerMessage::Directory { json: Bytes::from_static(b"{}") };
+    let message = PeerMessage::Directory { record: Bytes::from_static(b"{}") };
     assert_eq!(hex(&frame_in(6, &message)[HEADER_BYTES..]), "027b7d");
     assert_eq!(text(messages(&frame(&message), 7).unwrap()), text([message.clone()]));
     assert!(frame_in(5, &message).is_empty());

@@ -51,6 +51,7 @@ impl Catalog {
                 .staged
                 .extend(staged.into_iter().filter(|(_, is_staged)| *is_staged).map(|(home, _)| (home, None)));
             for (name, record) in keys.into_iter().filter_map(|(name, record)| Some((name, record?))) {
+                // An outline has a key without a home only to name a detached string that the snapshot omits.
                 if record.home()?.is_none() {
                     database.omitted.insert(copy(name.user()));
                 }

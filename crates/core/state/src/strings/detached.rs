@@ -16,6 +16,7 @@ use super::spilled::{Form, Header};
 use crate::ctx::{Ctx, owned};
 use crate::records::{self, Home, KeyBuf, Name, Part, Record, damaged};
 use crate::reply::Outcome;
+use crate::staging::split_record;
 use bytes::Bytes;
 use std::ops::Range;
 
@@ -134,8 +135,7 @@ impl Detached {
         assert!(value.len() <= BYTES_MAX, "a patch can address every byte");
         let home = Home { slot: name.slot(), version: ctx.staging()?.allocate_version()? };
         let string = Detached::new(name, home, value.len(), Bytes::new());
-        let mut key = Bytes::from([string.key(), value].concat());
-        let fragment = key.split_off(string.key.len());
+        let (key, fragment) = split_record([string.key(), value].concat(), string.key.len());
         ctx.staging()?.write_over(key, Some(fragment), None);
         Ok(string)
     }

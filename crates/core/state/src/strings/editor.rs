@@ -1,16 +1,13 @@
 //! Changing parts of a string: open, grow, write, commit.
 
 use super::chunked::Chunked;
-use super::{Value, edited, max_len, open_string, spilled_head};
+use super::{PLAIN_BYTES_MAX, Value, edited, max_len, open_string, spilled_head};
 use crate::ctx::Ctx;
 use crate::env::Formats;
 use crate::notifications::Event;
 use crate::records::{Name, Record};
 use crate::reply::{Outcome, STRING_TOO_LONG, fail};
 use std::ops::Range;
-
-/// Largest edited string that stays in the META record, where each change logs all of it.
-const PLAIN_BYTES_MAX: usize = 4 * 1024;
 
 /// A string that is being changed. Its META record is written by `commit`.
 pub(crate) struct Editor {

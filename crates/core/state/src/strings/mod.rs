@@ -34,6 +34,9 @@ pub(crate) use spilled::{spilled_head, stored_bytes};
 pub(crate) use value::{Value, load, read};
 pub(crate) use whole::{put, put_changed, put_head};
 
+/// The longest string that stays in its META record, which each change of the string or its expiry logs whole.
+const PLAIN_BYTES_MAX: usize = 4 * 1024;
+
 pub(crate) const ROWS: &[Row] = &[
     reads("get", get),
     reads("strlen", strlen),

@@ -1,5 +1,6 @@
 //! Writing a whole string, in the form that suits its length.
 
+use super::PLAIN_BYTES_MAX;
 use super::chunked::Chunked;
 use super::detached::{self, Detached};
 use super::spilled::spilled_head;
@@ -8,9 +9,6 @@ use crate::ctx::Ctx;
 use crate::env::Formats;
 use crate::records::{Flags, Head, Name, Record, Type};
 use crate::reply::Outcome;
-
-/// A longer string leaves the META record, which every change of its expiry logs again.
-const PLAIN_BYTES_MAX: usize = 6 * 1024;
 
 /// Whether a string of this length is detached. A site's cells need the plain record of an expired string.
 fn is_detached(ctx: &Ctx<'_>, len: usize) -> bool {

@@ -19,7 +19,7 @@ fn add_elements(shard: &mut Shard, count: usize) {
 
 #[test]
 fn no_change_of_an_expiry_logs_the_value() {
-    for size in [6_145, 50_000, 1 << 20] {
+    for size in [4_097, 50_000, 1 << 20] {
         let (mut shard, mut rng) = (new(), Rng::new(1));
         let value = Bytes::from_iter((0..size).map(|at| if at % 20_000 < 8_000 { rng.next_u64() as u8 } else { 0 }));
         shard.run(&command(&[&b"SET"[..], b"k", &value]).unwrap());
@@ -68,7 +68,7 @@ fn a_plain_string_of_an_earlier_release_is_detached_by_its_first_expiry_after_th
     expect(&mut shard, "SET k \"v\"*50000 => OK\nEXPIRE k 100 => 1\nEXPIRE k 200 => 1\nPFADD h new elements => 1");
     assert_eq!(sub_records(&mut shard), 0, "the earlier release reads every record");
     shard.env.formats = Formats::DetachedStrings;
-    expect(&mut shard, "SET small \"v\"*6144 => OK\nEXPIRE small 9 => 1\nEXPIRE k 300 => 1");
+    expect(&mut shard, "SET small \"v\"*4096 => OK\nEXPIRE small 9 => 1\nEXPIRE k 300 => 1");
     assert_eq!(sub_records(&mut shard), 1);
     assert!(cost(&mut shard, "EXPIRE k 400").0 < 250);
     expect(&mut shard, "TTL k => 400\nBITCOUNT k => 250000");

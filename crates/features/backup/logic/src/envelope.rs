@@ -19,9 +19,12 @@ use std::sync::Arc;
 use stdx::escape;
 use xxhash_rust::xxh3::xxh3_128;
 
-/// The highest version of the format that this release reads. It writes it for jobs with subject keys.
-pub const FORMAT: u32 = 2;
-/// The version that all other jobs write.
+/// The highest version of the format that this release reads. The rounds of cluster version 26 have it, because earlier
+/// releases would misread the records that they list.
+pub const FORMAT: u32 = 3;
+/// The version of the other objects of a job with subject keys.
+pub const SEALED_FORMAT: u32 = 2;
+/// The version of all others.
 pub const UNSEALED_FORMAT: u32 = 1;
 
 const MAGIC: &[u8; 8] = b"POLDRBAK";

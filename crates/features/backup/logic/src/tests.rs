@@ -199,8 +199,8 @@ fn a_destination_belongs_to_one_cluster_and_one_format() {
     let store = backup(None, true, &[]);
     let archive = Archive::new(store.clone(), Vec::new());
     assert_eq!((archive.claim(9), archive.claim(10)), (Ok(()), Err(Error::Foreign)));
-    store.put("polder-backup.json", r#"{"format":3}"#.into()).unwrap();
-    assert_eq!(archive.timelines(), Err(Error::NewerFormat(3)));
+    store.put("polder-backup.json", r#"{"format":4}"#.into()).unwrap();
+    assert_eq!(archive.timelines(), Err(Error::NewerFormat(4)));
 }
 
 #[test]

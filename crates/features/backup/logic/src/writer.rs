@@ -1,7 +1,7 @@
 //! Carries out the tasks of a job on one node.
 
 use crate::catalog::{Chunk, LogObject, Object, Position, Round, Summary};
-use crate::envelope::{self, FORMAT, SealingKey, UNSEALED_FORMAT};
+use crate::envelope::{self, FORMAT, SEALED_FORMAT, SealingKey, UNSEALED_FORMAT};
 use crate::task::{Done, Failure, Outcome, Place, Task, Work};
 use crate::{Archive, Error, StoreError, Timeline, body, layout};
 use base64::Engine;
@@ -60,7 +60,7 @@ impl Writer {
         if !matches!(task.0, Work::Copy { .. } | Work::Archive { .. } | Work::Compare { .. } | Work::Survey { .. }) {
             self.archive.check_fence(self.source)?;
         }
-        let format = if source.sealer().is_some() { FORMAT } else { UNSEALED_FORMAT };
+        let format = if source.sealer().is_some() { SEALED_FORMAT } else { UNSEALED_FORMAT };
         let result = match task.0 {
             Work::Resume => match self.archive.resume(HistoryId::FIRST, self.job)? {
                 Done::Resumed { summary, .. } if summary.stamp.is_some() => {
@@ -92,6 +92,8 @@ impl Writer {
             Work::Archive { place, shards } => self.archive_logs(format, place, &shards, source, salt)?,
             Work::Commit { place, summary, mut round } => {
                 source.sealer().into_iter().for_each(|sealer| round.redact(sealer));
+                // Rounds have stamps from cluster version 26 on.
+                let format = if summary.stamp.is_some() { FORMAT } else { format };
                 self.commit(format, place, summary, &round, salt)?
             }
             Work::Prune { place, horizon_ms, released } => {

@@ -179,6 +179,19 @@ fn no_leader_is_held_for_another_region() {
 }
 
 #[test]
+fn rounds_have_a_format_that_earlier_releases_refuse_from_cluster_version_26_on() {
+    let format_at = |version| {
+        let mut bench = Bench::new();
+        Arc::make_mut(&mut bench.map).cluster_version = ClusterVersion(version);
+        bench.start(Some(BackupSchedule::default()), &[]);
+        bench.run(10);
+        let timeline = bench.archive().timelines().unwrap().pop().unwrap().unwrap();
+        bench.archive().store.get(&layout::round(&timeline.name, timeline.head)).unwrap()[8]
+    };
+    assert_eq!([25, 26].map(format_at), [1, 3]);
+}
+
+#[test]
 fn a_shorter_retention_deletes_nothing_in_its_grace_period_even_if_the_clock_jumps() {
     let schedule = BackupSchedule { full_every_ms: 10_000, ..BackupSchedule::default() };
     let mut bench = scheduled(schedule, 30);
