@@ -28,7 +28,7 @@ use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
 
 /// The regular slots of a node that may open few files, or does not serve yet.
 pub const REGULAR_MIN: usize = 128;
@@ -80,7 +80,9 @@ async fn connection(
     builder.header_read_timeout(if is_regular { HEAD_TIMEOUT } else { RESERVE_HEAD_TIMEOUT });
     let client = Client::new(stream.remote_addr(), audit::Port::Http);
     let remote = Remote { client, certificate: stream.client_certificate().cloned() };
+    let asked = &Notify::new();
     let service = service_fn(move |mut request: Request<Incoming>| {
+        asked.notify_one();
         request.extensions_mut().insert(remote.clone());
         // Boxed, so that an idle connection does not hold the space of a request.
         Box::pin(port.clone().respond(request, is_regular, remote.client.address, backlog.clone()))
@@ -89,8 +91,12 @@ async fn connection(
     let ended = tokio::select! {
         ended = connection.as_mut() => ended,
         Some(()) = evicted => return,
-        // Nothing is ever sent: the sender is gone.
-        _ = served.changed() => {
+        () = async {
+            // Nothing is ever sent: the sender is gone.
+            let _ = served.changed().await;
+            // A shutdown would drop a first request that is still unread.
+            let _ = tokio::time::timeout(RESERVE_HEAD_TIMEOUT, asked.notified()).await;
+        } => {
             connection.as_mut().graceful_shutdown();
             connection.await
         }
@@ -133,12 +139,14 @@ mod tests {
 
     /// A client that keeps its connection would hear for what the node waited as long as it asks.
     #[tokio::test]
-    async fn connections_end_with_who_serves_them() {
+    async fn connections_end_with_their_server_after_their_first_request() {
         let listener = BoundPort::new(([127, 0, 0, 1], 0).into(), "a test")
             .unwrap()
             .listen(&Transport::default(), tls::Service::Http)
             .unwrap();
-        let mut client = tokio::net::TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let address = listener.local_addr().unwrap();
+        let mut late = tokio::net::TcpStream::connect(address).await.unwrap();
+        let mut client = tokio::net::TcpStream::connect(address).await.unwrap();
         let guard = Guard::new(&config::load(&Default::default()).unwrap());
         let serving = tokio::spawn(serve_waiting(WaitReason::default(), guard, false, |app| app, listener));
         client.write_all(b"GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n").await.unwrap();
@@ -147,5 +155,10 @@ mod tests {
         let mut rest = Vec::new();
         let end = client.read_to_end(&mut rest);
         tokio::time::timeout(HEAD_TIMEOUT / 2, end).await.expect("the connection ends").unwrap();
+
+        late.write_all(b"GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n").await.unwrap();
+        let mut answer = String::new();
+        late.read_to_string(&mut answer).await.unwrap();
+        assert!(answer.ends_with("alive\n"), "a connection that was accepted gets its first answer: {answer}");
     }
 }
