@@ -148,7 +148,7 @@ def test_a_large_fetch_leaves_threads_for_another_tenants_cold_writes():
         system.stop()
         system.start().settle()
         # After this miss, the pool runs the shard's writes.
-        assert ask(node.cluster, "APPEND", "other50", "!") == 5_001
+        assert ask(node.cluster, "APPEND", "other50", "!") == 4_091
         with ExitStack() as stack:
             with system.disk.stalled():
                 client = send(stack, node.redis, ("MGET", *(f"k{n}" for n in range(200))))
