@@ -94,6 +94,12 @@ impl Chunked {
         Ok(Chunked::at(name, home))
     }
 
+    /// A string with these bytes, in a fresh home.
+    pub(super) fn holding(ctx: &mut Ctx<'_>, name: &Name, value: &[u8]) -> Outcome<Chunked> {
+        let mut chunked = Chunked::create(ctx, name)?;
+        chunked.overwrite(ctx, value).map(|()| chunked)
+    }
+
     /// The same string, padded with zeros to `len` bytes.
     pub(crate) fn resized(self, len: usize) -> Chunked {
         Chunked { len, ..self }

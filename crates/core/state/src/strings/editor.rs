@@ -7,6 +7,7 @@ use crate::env::Formats;
 use crate::notifications::Event;
 use crate::records::{Name, Record};
 use crate::reply::{Outcome, STRING_TOO_LONG, fail};
+use bytes::Bytes;
 use std::ops::Range;
 
 /// A string that is being changed. Its META record is written by `commit`.
@@ -21,8 +22,14 @@ pub(crate) struct Editor {
 }
 
 enum Body {
-    Plain(Vec<u8>),
+    /// All its bytes, and those that it had.
+    Whole(Vec<u8>, Bytes),
     Chunked(Chunked),
+}
+
+/// Whether an edited string of this length is stored in chunks.
+fn is_chunked(ctx: &Ctx<'_>, len: usize) -> bool {
+    len > PLAIN_BYTES_MAX && ctx.env.allows(Formats::LargeValues)
 }
 
 impl Editor {
@@ -33,7 +40,7 @@ impl Editor {
         Editor::of(ctx, name, old, len)
     }
 
-    /// As `open`, for a key that was already looked up. A large string is converted to the chunked form.
+    /// As `open`, for a key that was already looked up. A large string becomes chunked when it grows or changes.
     pub(crate) fn of(ctx: &mut Ctx<'_>, name: Name, old: Option<Record>, len: usize) -> Outcome<Editor> {
         let value = old.clone().map(|old| Value::of(&name, old)).transpose()?.unwrap_or_default();
         let (old_len, is_detached) = (value.len(), matches!(value, Value::Detached(_)));
@@ -43,17 +50,15 @@ impl Editor {
         let len = len.max(old_len);
         let body = match value {
             Value::Chunked(chunked) => Body::Chunked(chunked.resized(len)),
-            whole if len > PLAIN_BYTES_MAX && ctx.env.allows(Formats::LargeValues) => {
+            whole if len > old_len && is_chunked(ctx, len) => {
                 let bytes = whole.into_bytes(ctx)?;
-                let mut chunked = Chunked::create(ctx, &name)?;
-                chunked.overwrite(ctx, &bytes)?;
-                Body::Chunked(chunked.resized(len))
+                Body::Chunked(Chunked::holding(ctx, &name, &bytes)?.resized(len))
             }
             whole => {
-                let mut bytes = Vec::with_capacity(len);
-                bytes.extend_from_slice(&whole.into_bytes(ctx)?);
+                let (old_bytes, mut bytes) = (whole.into_bytes(ctx)?, Vec::with_capacity(len));
+                bytes.extend_from_slice(&old_bytes);
                 bytes.resize(len, 0);
-                Body::Plain(bytes)
+                Body::Whole(bytes, old_bytes)
             }
         };
         Ok(Editor { name, old, body, old_len, is_detached, changed: len > old_len })
@@ -63,7 +68,7 @@ impl Editor {
     pub(crate) fn write(&mut self, ctx: &mut Ctx<'_>, at: usize, patch: &[u8]) -> Outcome<()> {
         self.changed = true;
         match &mut self.body {
-            Body::Plain(bytes) => bytes[at..][..patch.len()].copy_from_slice(patch),
+            Body::Whole(bytes, _) => bytes[at..][..patch.len()].copy_from_slice(patch),
             Body::Chunked(chunked) => chunked.write(ctx, at, patch, self.old_len)?,
         }
         Ok(())
@@ -78,7 +83,7 @@ impl Editor {
     ) -> Outcome<()> {
         let inside = |len: usize| range.start.min(len)..range.end.min(len);
         match &mut self.body {
-            Body::Plain(bytes) => {
+            Body::Whole(bytes, _) => {
                 let range = inside(bytes.len());
                 change(&mut bytes[range]);
             }
@@ -92,12 +97,16 @@ impl Editor {
         let Editor { name, old, body, is_detached, mut changed, .. } = self;
         let expire_ms = old.as_ref().and_then(|old| old.head.expire_ms);
         let (head, body) = match body {
-            Body::Plain(bytes) => {
-                changed |= old.as_ref().is_none_or(|old| old.body != bytes);
+            Body::Whole(bytes, old_bytes) => {
+                changed |= old.is_none() || old_bytes != bytes;
                 if !changed {
                     return Ok(());
                 }
-                (edited(expire_ms), bytes)
+                if is_chunked(ctx, bytes.len()) {
+                    (spilled_head(expire_ms), Chunked::holding(ctx, &name, &bytes)?.encode())
+                } else {
+                    (edited(expire_ms), bytes)
+                }
             }
             Body::Chunked(chunked) => (spilled_head(expire_ms), chunked.encode()),
         };

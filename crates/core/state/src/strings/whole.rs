@@ -43,8 +43,7 @@ fn put_large(ctx: &mut Ctx<'_>, name: &Name, old: Option<&Record>, head: Head, v
         ctx.journal.rewritten(name);
         return ctx.update(name, old, head, &[&string.encode()]);
     }
-    let mut string = Chunked::create(ctx, name)?;
-    string.overwrite(ctx, value)?;
+    let string = Chunked::holding(ctx, name, value)?;
     ctx.replace(name, old, head, &[&string.encode()])
 }
 

@@ -101,6 +101,22 @@ fn a_dense_hyperloglog_logs_its_changed_bytes_and_equals_a_plain_one() {
 }
 
 #[test]
+fn a_bit_write_that_changes_nothing_neither_converts_it_nor_aborts_a_watch() {
+    for formats in [Formats::Extended, Formats::DetachedStrings] {
+        let mut shard = new();
+        shard.env.formats = formats;
+        expect(&mut shard, "SET k \"a\"*9000 => OK");
+        for (line, aborts) in [("SETBIT k 1 1", false), ("BITFIELD k INCRBY u8 0 0", false), ("SETBIT k 0 1", true)] {
+            shard.watch(1, &["k".into()]);
+            assert_eq!(cost(&mut shard, line).0 > 9_000, aborts, "{line}");
+            assert_eq!(shard.take(1) != state::WatchOutcome::Clean, aborts, "{line}");
+        }
+        assert!(cost(&mut shard, "SETBIT k 8 1").0 < 500, "the first change has made it chunked");
+        sweep_and_check(&mut shard);
+    }
+}
+
+#[test]
 fn its_records_are_stable() {
     let mut shard = new();
     let mut value = b"HYLL".to_vec();
