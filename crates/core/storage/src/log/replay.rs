@@ -165,6 +165,10 @@ impl Replay {
         }
         for seen in rest.records.iter().chain(&rest.payloads) {
             if let Some(n) = missing.get_mut(&seen.header.shard) {
+                if *n == 0 {
+                    // More records than were committed: one of them is a copy from elsewhere.
+                    affected.entry(seen.header.shard).or_insert(seen.offset);
+                }
                 *n = n.saturating_sub(1);
             }
         }
@@ -177,8 +181,14 @@ impl Replay {
             // Every record verifies by itself, but they are not the ones that were committed.
             affected = commit.shards.iter().map(|(shard, _)| (*shard, at)).collect();
         }
-        // Apply before quarantining: a removal in this round must not lift a quarantine that the rest of the round requires.
-        rest.records.iter().for_each(|seen| self.apply(segment, seen));
+        for seen in &rest.records {
+            let shard = seen.header.shard;
+            // A misdirected write can copy old records here. A copied removal would erase its shard without a trace.
+            let is_doubtful_removal = seen.header.tag == Tag::Remove && affected.contains_key(&shard);
+            if missing.contains_key(&shard) && !is_doubtful_removal {
+                self.apply(segment, seen);
+            }
+        }
         for (shard, offset) in &affected {
             self.quarantine(*shard, segment, *offset);
         }
@@ -190,12 +200,17 @@ impl Replay {
         let end = rest.records.iter().try_fold(rest.start, |at, seen| (seen.offset == at).then(|| seen.end()));
         let shards = rest.records.iter().map(|seen| seen.header.shard).collect::<BTreeSet<_>>();
         let gap = end.and_then(|end| next.checked_sub(end)).map(u64::from);
-        rest.records.iter().for_each(|seen| self.apply(segment, seen));
         match end {
             Some(offset) if rest.payloads.is_empty() && gap == Some(commit_size(shards.len())) => {
+                rest.records.iter().for_each(|seen| self.apply(segment, seen));
                 self.notes.push(Note::CommitDamaged { segment, offset });
             }
-            _ => self.damaged(segment, rest.first_bad.unwrap_or(rest.start)),
+            _ => {
+                // A misdirected write can copy an old removal here, which would exempt its shard from quarantine.
+                rest.records.retain(|seen| seen.header.tag != Tag::Remove);
+                rest.records.iter().for_each(|seen| self.apply(segment, seen));
+                self.damaged(segment, rest.first_bad.unwrap_or(rest.start));
+            }
         }
     }
 

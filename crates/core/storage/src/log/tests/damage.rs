@@ -249,3 +249,34 @@ fn an_idle_log_notices_the_loss_of_any_block_with_a_record() {
         }
     }
 }
+
+#[test]
+fn a_misdirected_copy_of_a_removal_removes_no_group() {
+    let disk = MemDisk::new();
+    let (mut writer, _, _) = open(&disk);
+    let rounds = vec![
+        vec![entries(1, 1, 1, 3, 20)],
+        vec![Record::Remove { shard: shard(1) }],
+        vec![start(1, 70, 4), hard_state(1, 4, 2, 70), entries(2, 1, 1, 2, 60)],
+        vec![entries(1, 4, 71, 72, 30), entries(2, 1, 3, 4, 60)],
+        vec![entries(2, 1, 5, 7, 60)],
+        vec![entries(2, 1, 8, 9, 60)],
+    ];
+    let mut model = Model::default();
+    let mut starts = Vec::new();
+    for round in rounds {
+        starts.push(writer.current.tail as usize);
+        round.iter().for_each(|r| model.apply(r));
+        write(&mut writer, round).unwrap();
+    }
+    writer.append(&WriteSet::default()).unwrap();
+    for length in [40, starts[2] - starts[1]] {
+        for to in (starts[3]..starts[5]).step_by(8) {
+            let disk = copy_one(&disk);
+            let mut bytes = disk.contents("00000001.log").unwrap();
+            bytes.copy_within(starts[1]..starts[1] + length, to);
+            disk.set_contents("00000001.log", bytes);
+            check(&open(&disk), &model);
+        }
+    }
+}
