@@ -92,6 +92,8 @@ struct Flight<R> {
     /// It has left a queue in which later requests of its stream stay. Only a forwarded request holds those back, so it is forwarded
     /// even if this node leads.
     has_parked_successors: bool,
+    /// A local worker has returned it, and may still hold later requests of its stream.
+    was_bounced: bool,
     /// Set on a read that was postponed.
     repeat: Option<Box<Repeat>>,
 }
@@ -236,13 +238,15 @@ impl<R> Dispatcher<R> {
             may_have_run_since: None,
             was_dropped: false,
             has_parked_successors: false,
+            was_bounced: false,
             repeat: None,
         })
     }
 
     /// Takes back a task from a local worker that does not lead its shard. Nothing was proposed.
     pub fn bounced(&mut self, task: Task<R>, now: Mono, out: &mut Vec<DispatchOutput<R>>) {
-        let flight = self.flight(task);
+        let mut flight = self.flight(task);
+        flight.was_bounced = true;
         if now >= flight.task.deadline {
             self.fail(flight, Fault::NoLeader, out);
         } else {
@@ -399,8 +403,13 @@ impl<R> Dispatcher<R> {
         let pinned_to = self.streams.get(&flight.stream()).map(|state| state.node);
         let is_free = |leader| pinned_to.is_none_or(|node| node == leader);
         let gives_up = !flight.is_resend && now.since(since) >= RETRY_DELAY;
+        // Requests of a `sharded` namespace have no place. A second bounce would queue one behind later requests for its slot.
+        let keeps_order = flight.was_bounced
+            && flight.task.blocking.is_none()
+            && matches!(flight.task.request.work.scope(), Scope::Slot(_))
+            && table.is_sharded(shard);
         // A worker could fail a request after later ones of its connection have gone to the next leader.
-        let is_in_pipeline = flight.task.place.is_some() && self.is_exactly_once;
+        let is_in_pipeline = (flight.task.place.is_some() || keeps_order) && self.is_exactly_once;
         let stays_tracked = pinned_to.is_some() || flight.is_resend || flight.has_parked_successors || is_in_pipeline;
         let worker = handle.worker;
         match handle.leader() {

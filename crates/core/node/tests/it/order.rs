@@ -311,6 +311,24 @@ fn what_a_worker_gave_back_stays_in_order() {
 }
 
 #[test]
+fn a_bounced_request_for_a_slot_keeps_its_order_when_it_returns_again() {
+    let mut bench = Bench::at(ClusterVersion(cluster::Feature::ExactlyOnce as u32));
+    bench.shared.table().shards[&OLD].set_leader(Some(NodeId(1)), 1, bench.now);
+    let bounce = |bench: &mut Bench, name| {
+        let mut task = task(name, 1, bench.now);
+        task.request.shard = OLD;
+        bench.dispatcher.bounced(task, bench.now, &mut bench.out);
+    };
+    bounce(&mut bench, "a");
+    bench.wait(100);
+    assert_eq!(bench.seen(), "a>1", "the worker may still hold a later request");
+    bounce(&mut bench, "{a}");
+    bench.replied("a", ForwardedReply::Failed(MOVED));
+    bench.wait(100);
+    assert_eq!(bench.seen(), "a>1 {a}>1");
+}
+
+#[test]
 fn no_deadline_counts_while_a_request_waits_at_its_leader() {
     let mut bench = Bench::new();
     bench.submit_wait("a", 1);
