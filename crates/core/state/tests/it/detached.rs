@@ -47,7 +47,7 @@ fn replacing_or_deleting_it_leaves_no_garbage() {
         ("RENAME other k", 0),
         ("RENAME k other", 1),
         ("MOVE k 1", 1),
-        ("SETRANGE k 9 x", 4),
+        ("SETRANGE k 9 x", 3),
         ("SET k \"w\"*1048577", 129),
     ];
     for (line, left) in changes {

@@ -24,6 +24,8 @@ pub(crate) const SEGMENT_HEADER_USED: usize = 64;
 pub(crate) const RECORD_HEADER_BYTES: usize = 36;
 /// Records begin at multiples of this, so that a search for the next intact record has few places to look.
 pub(crate) const RECORD_ALIGN: u32 = 8;
+/// The offset of the digest in a commit's payload.
+pub(crate) const COMMIT_DIGEST_AT: usize = 16;
 /// Fixed part of a commit's payload; a pair of numbers for each shard of the round follows.
 const COMMIT_FIXED: usize = 24;
 /// Bytes for each shard in a commit.
@@ -197,7 +199,7 @@ impl Commit {
             synced: u32_at(b, 4),
             epoch: u32_at(b, 8),
             base: u32_at(b, 12),
-            digest: u32_at(b, 16),
+            digest: u32_at(b, COMMIT_DIGEST_AT),
             records: u32_at(b, 20),
             shards: pairs.map(|p| (ShardId(u32_at(p, 0)), u32_at(p, 4))).collect(),
         })

@@ -98,7 +98,7 @@ impl Replay {
         loop {
             match scanner.read(at)? {
                 Parsed::Record(seen) => {
-                    digest = crc32c_append(digest, &seen.header.checksum.to_le_bytes());
+                    digest = chained(digest, &seen);
                     at = seen.end();
                     round.records.push(seen);
                 }
@@ -124,17 +124,19 @@ impl Replay {
         synced: u32,
     ) -> Result<u32, LogError> {
         self.last_damaged = Some(segment);
-        let mut rest = DamagedRound { start, records: Vec::new(), payloads: Vec::new(), first_bad: None };
+        let mut rest = DamagedRound { start, digest: scanner.seed(), ..DamagedRound::default() };
         let mut at = start;
         while at < synced {
             match scanner.read(at)? {
                 Parsed::Record(seen) => {
                     at = seen.end();
+                    rest.digest = chained(rest.digest, &seen);
                     rest.records.push(seen);
                 }
                 Parsed::BadPayload(seen) if seen.header.tag != Tag::Commit => {
                     rest.first_bad.get_or_insert(at);
                     at = seen.end();
+                    rest.digest = chained(rest.digest, &seen);
                     rest.payloads.push(seen);
                 }
                 Parsed::Commit(commit, end) if commit.round_start == start => {
@@ -143,8 +145,7 @@ impl Replay {
                     return Ok(end);
                 }
                 Parsed::Commit(commit, _) if commit.round_start > start && commit.round_start <= at => {
-                    self.without_commit(segment, rest, commit.round_start);
-                    return Ok(commit.round_start);
+                    return self.without_commit(scanner, segment, rest, commit.round_start);
                 }
                 Parsed::BadPayload(_) | Parsed::Commit(..) | Parsed::Nothing => {
                     rest.first_bad.get_or_insert(at);
@@ -152,66 +153,48 @@ impl Replay {
                 }
             }
         }
-        self.without_commit(segment, rest, synced);
-        Ok(synced)
+        self.without_commit(scanner, segment, rest, synced)
     }
 
     /// Attributes damage by an intact commit, which lists the round's shards.
     fn attribute(&mut self, segment: u32, rest: &DamagedRound, commit: &Commit) {
-        let mut missing: BTreeMap<ShardId, u32> = commit.shards.iter().copied().collect();
-        let mut affected: BTreeMap<ShardId, u32> = BTreeMap::new();
-        for seen in &rest.payloads {
-            affected.entry(seen.header.shard).or_insert(seen.offset);
-        }
-        for seen in rest.records.iter().chain(&rest.payloads) {
-            if let Some(n) = missing.get_mut(&seen.header.shard) {
-                if *n == 0 {
-                    // More records than were committed: one of them is a copy from elsewhere.
-                    affected.entry(seen.header.shard).or_insert(seen.offset);
-                }
-                *n = n.saturating_sub(1);
-            }
-        }
-        let at = rest.first_bad.unwrap_or(rest.start);
-        let lost = missing.iter().filter(|(_, n)| **n > 0).map(|(shard, _)| *shard).collect::<Vec<_>>();
-        for shard in lost {
-            affected.entry(shard).or_insert(at);
-        }
-        if affected.is_empty() {
-            // Every record verifies by itself, but they are not the ones that were committed.
-            affected = commit.shards.iter().map(|(shard, _)| (*shard, at)).collect();
-        }
-        for seen in &rest.records {
-            let shard = seen.header.shard;
-            // A misdirected write can copy old records here. A copied removal would erase its shard without a trace.
-            let is_doubtful_removal = seen.header.tag == Tag::Remove && affected.contains_key(&shard);
-            if missing.contains_key(&shard) && !is_doubtful_removal {
-                self.apply(segment, seen);
-            }
-        }
-        for (shard, offset) in &affected {
-            self.quarantine(*shard, segment, *offset);
+        if rest.digest == commit.digest && !rest.payloads.is_empty() {
+            // Apply before quarantining: a removal in this round must not lift a quarantine that the rest of the round requires.
+            rest.records.iter().for_each(|seen| self.apply(segment, seen));
+            rest.payloads.iter().for_each(|seen| self.quarantine(seen.header.shard, segment, seen.offset));
+        } else {
+            // Any record may be an old one that a misdirected write has copied here.
+            let at = rest.first_bad.unwrap_or(rest.start);
+            commit.shards.iter().for_each(|(shard, _)| self.quarantine(*shard, segment, at));
         }
     }
 
-    /// Handles a lost commit. If it exactly fills the gap before the next round, no other record was lost.
-    fn without_commit(&mut self, segment: u32, mut rest: DamagedRound, next: u32) {
+    /// Handles a lost commit. The round is complete if the commit exactly fills the gap before the next round, and its remains
+    /// hold the digest of the records.
+    fn without_commit<F: DiskFile>(
+        &mut self,
+        scanner: &mut Scanner<'_, F>,
+        segment: u32,
+        mut rest: DamagedRound,
+        next: u32,
+    ) -> Result<u32, LogError> {
         rest.records.retain(|seen| seen.offset < next);
         let end = rest.records.iter().try_fold(rest.start, |at, seen| (seen.offset == at).then(|| seen.end()));
         let shards = rest.records.iter().map(|seen| seen.header.shard).collect::<BTreeSet<_>>();
-        let gap = end.and_then(|end| next.checked_sub(end)).map(u64::from);
-        match end {
-            Some(offset) if rest.payloads.is_empty() && gap == Some(commit_size(shards.len())) => {
-                rest.records.iter().for_each(|seen| self.apply(segment, seen));
-                self.notes.push(Note::CommitDamaged { segment, offset });
-            }
-            _ => {
-                // A misdirected write can copy an old removal here, which would exempt its shard from quarantine.
-                rest.records.retain(|seen| seen.header.tag != Tag::Remove);
-                rest.records.iter().for_each(|seen| self.apply(segment, seen));
-                self.damaged(segment, rest.first_bad.unwrap_or(rest.start));
-            }
+        let fills_gap = |end: &u32| u64::from(*end) + commit_size(shards.len()) == u64::from(next);
+        let digest = rest.records.iter().fold(scanner.seed(), chained);
+        if let Some(offset) = end.filter(fills_gap)
+            && rest.payloads.is_empty()
+            && (rest.records.is_empty() || scanner.holds_digest(offset, digest)?)
+        {
+            self.notes.push(Note::CommitDamaged { segment, offset });
+        } else {
+            // A misdirected write can copy an old removal here, which would exempt its shard from quarantine.
+            rest.records.retain(|seen| seen.header.tag != Tag::Remove);
+            self.damaged(segment, rest.first_bad.unwrap_or(rest.start));
         }
+        rest.records.iter().for_each(|seen| self.apply(segment, seen));
+        Ok(next)
     }
 
     fn quarantine(&mut self, shard: ShardId, segment: u32, offset: u32) {
@@ -302,6 +285,11 @@ impl Replay {
     }
 }
 
+/// Adds a record to a round's digest.
+fn chained(digest: u32, seen: &ScannedRecord) -> u32 {
+    crc32c_append(digest, &seen.header.checksum.to_le_bytes())
+}
+
 /// A round as far as it could be read.
 struct Round {
     records: Vec<ScannedRecord>,
@@ -309,8 +297,11 @@ struct Round {
 }
 
 /// The readable remains of a damaged round.
+#[derive(Default)]
 struct DamagedRound {
     start: u32,
+    /// Of all intact headers. It equals the commit's if they are exactly the ones that were written.
+    digest: u32,
     records: Vec<ScannedRecord>,
     /// Records whose header is intact and whose payload is not.
     payloads: Vec<ScannedRecord>,

@@ -1,7 +1,9 @@
 //! Reading a segment from its beginning without trusting it: a window over the file, one record at a time.
 
 use super::LogError;
-use super::format::{Body, Commit, RECORD_ALIGN, RECORD_HEADER_BYTES, RecordHeader, SEGMENT_HEADER_BYTES, Tag};
+use super::format::{
+    Body, COMMIT_DIGEST_AT, Commit, RECORD_ALIGN, RECORD_HEADER_BYTES, RecordHeader, SEGMENT_HEADER_BYTES, Tag,
+};
 use crate::disk::DiskFile;
 use stdx::crc::crc32c_append;
 
@@ -66,6 +68,20 @@ impl<'a, F: DiskFile> Scanner<'a, F> {
     /// Bytes of the file.
     pub(crate) fn length(&self) -> u32 {
         self.length
+    }
+
+    /// The start of the segment's checksums.
+    pub(crate) fn seed(&self) -> u32 {
+        self.seed
+    }
+
+    /// Whether the damaged commit at `offset` holds this digest. One of its bytes may differ, since that may be the damage.
+    ///
+    /// # Errors
+    /// `Io`.
+    pub(crate) fn holds_digest(&mut self, offset: u32, digest: u32) -> Result<bool, LogError> {
+        let stored = self.view(offset + (RECORD_HEADER_BYTES + COMMIT_DIGEST_AT) as u32, 4)?.unwrap_or_default();
+        Ok(stored.iter().zip(digest.to_le_bytes()).filter(|(stored, byte)| *stored == byte).count() >= 3)
     }
 
     /// Parses the record at `offset`.

@@ -251,7 +251,7 @@ fn an_idle_log_notices_the_loss_of_any_block_with_a_record() {
 }
 
 #[test]
-fn a_misdirected_copy_of_a_removal_removes_no_group() {
+fn a_misdirected_copy_of_earlier_records_changes_no_group_unnoticed() {
     let disk = MemDisk::new();
     let (mut writer, _, _) = open(&disk);
     let rounds = vec![
@@ -270,13 +270,15 @@ fn a_misdirected_copy_of_a_removal_removes_no_group() {
         write(&mut writer, round).unwrap();
     }
     writer.append(&WriteSet::default()).unwrap();
-    for length in [40, starts[2] - starts[1]] {
-        for to in (starts[3]..starts[5]).step_by(8) {
-            let disk = copy_one(&disk);
-            let mut bytes = disk.contents("00000001.log").unwrap();
-            bytes.copy_within(starts[1]..starts[1] + length, to);
-            disk.set_contents("00000001.log", bytes);
-            check(&open(&disk), &model);
+    let intact = disk.contents("00000001.log").unwrap();
+    for from in (starts[0]..starts[3]).step_by(8) {
+        for length in [40, starts[2] - starts[1], 200] {
+            for to in (starts[3]..starts[5]).step_by(8) {
+                let (disk, mut bytes) = (MemDisk::new(), intact.clone());
+                bytes.copy_within(from..from + length, to);
+                disk.set_contents("00000001.log", bytes);
+                check(&open(&disk), &model);
+            }
         }
     }
 }
