@@ -98,7 +98,7 @@ pub(super) fn start(mut config: Config, signals: &Signals) -> Result<Server, Sta
     log_recovery(&booted, &recovered, clock::now().since(opening_since));
     // Whole numbers of JSON are exact up to 53 bits.
     config.advertise.engine = engine_number(&store, secret()? >> 11 | 1)?;
-    let Boot { table, workers: boots, rebuilt } = booted;
+    let Boot { table, workers: boots, rebuilt, arriving } = booted;
     for (worker, (boot, log)) in boots.iter().zip(&mut logs).enumerate() {
         if !boot.first.records.is_empty() {
             let first = log.writer.append(&boot.first).and_then(|()| log.writer.sync());
@@ -123,6 +123,7 @@ pub(super) fn start(mut config: Config, signals: &Signals) -> Result<Server, Sta
     let node =
         new_node(config, table, inboxes, &store, directory_status(&data), listeners.peer.transport(), node_keys)?;
     rebuilt.into_iter().for_each(|(shard, why)| node.replicas.quarantine(shard, why));
+    arriving.into_iter().for_each(|shard| node.replicas.await_snapshot(shard));
     node.replicas.logs.get_or_init(|| logs.iter().map(|log| log.reader.clone()).collect());
     let mut preparers = Vec::new();
     let mut workers = Vec::new();

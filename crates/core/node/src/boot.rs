@@ -32,6 +32,8 @@ pub struct Boot {
     pub workers: Vec<WorkerBoot>,
     /// Replicas that are rebuilt from their peers, each with the reason.
     pub rebuilt: Vec<(ShardId, String)>,
+    /// Replicas that a move brings here, and that still wait for their first snapshot. They have lost nothing.
+    pub arriving: Vec<ShardId>,
 }
 
 impl Boot {
@@ -82,7 +84,7 @@ pub fn boot<D: Disk>(
 ) -> Result<Boot, EngineError> {
     let mut workers: Vec<WorkerBoot> = logs.iter().map(|_| WorkerBoot::default()).collect();
     let mut handles = ShardMap::default();
-    let mut rebuilt = Vec::new();
+    let (mut rebuilt, mut arriving) = (Vec::new(), Vec::new());
     let origin_of = |shard: ShardId| {
         let is_initial_member = map.shards[&shard.0].may_bootstrap(node, engine);
         if is_initial_member && has_never_logged(&logs[worker_of(shard, logs.len())].1, shard) {
@@ -116,19 +118,29 @@ pub fn boot<D: Disk>(
         let (restored, first, reason) = restore(shard, &applied, &logs[worker], origin_of(shard));
         let reason = reason.or_else(|| replica.damage());
         handle.set_quarantined(reason.is_some());
-        rebuilt.extend(reason.map(|why| (shard, why)));
+        let is_moving_here = !record.from.is_empty() && !record.from.contains(&node.0);
+        if is_moving_here && applied.index == 0 && is_intact_without(&logs[worker].1, shard) {
+            arriving.push(shard);
+        } else {
+            rebuilt.extend(reason.map(|why| (shard, why)));
+        }
         let boot = &mut workers[worker];
         boot.first.records.extend(first);
         let placement = Placement::of(record);
         boot.replicas.push(ReplicaBoot { handle: handle.clone(), restored, placement });
         boot.states.push((handle, replica));
     }
-    Ok(Boot { table: RouteTable::new(map, handles), workers, rebuilt })
+    Ok(Boot { table: RouteTable::new(map, handles), workers, rebuilt, arriving })
 }
 
 /// Whether an intact log has nothing of a shard, whose replica then cannot have voted. A log without any replica may have been lost.
 fn has_never_logged(log: &Recovered, shard: ShardId) -> bool {
     log.damaged.is_empty() && !log.groups.contains_key(&shard) && log.groups.values().any(|group| group.start.index > 0)
+}
+
+/// Whether a log has no damage, and has never continued from a snapshot of the shard.
+fn is_intact_without(log: &Recovered, shard: ShardId) -> bool {
+    log.damaged.is_empty() && log.groups.get(&shard).is_none_or(|group| group.start.index == 0)
 }
 
 /// Loads a replica's directory. Damage there quarantines only this replica, if its peers can repair it.
@@ -291,6 +303,24 @@ mod tests {
         let forming = first_map().after(&cluster::AdminCommand::Split { shard: 2, at: Some(500) }).unwrap().unwrap();
         assert_eq!(booted_with(forming.clone(), &log, &engine, Origin::Existing).rebuilt, []);
         assert_eq!(booted_with(forming, &MemDisk::new(), &engine, Origin::Existing).rebuilt.len(), 20);
+    }
+
+    #[test]
+    fn a_restart_during_a_move_is_no_damage_of_the_new_replica() {
+        let (log, engine) = (MemDisk::new(), MemEngine::new());
+        let mut map = first_map();
+        map.shards.get_mut(&1).unwrap().replicas = vec![2, 3];
+        booted_with(map.clone(), &log, &engine, Origin::Bootstrap);
+        let record = map.shards.get_mut(&1).unwrap();
+        (record.from, record.replicas, record.moving, record.epoch) = (vec![2, 3], vec![2, 3, 1], true, 2);
+        for _ in 0..2 {
+            let booted = booted_with(map.clone(), &log, &engine, Origin::Existing);
+            assert_eq!((booted.rebuilt, booted.arriving), (vec![], vec![ShardId(1)]));
+            assert!(booted.table.shards[&ShardId(1)].is_quarantined(), "it serves nothing");
+        }
+        map.shards.get_mut(&1).unwrap().from.clear();
+        let booted = booted_with(map, &log, &engine, Origin::Existing);
+        assert_eq!((booted.rebuilt.len(), booted.arriving), (1, vec![]), "after the move, it must have had data");
     }
 
     #[test]

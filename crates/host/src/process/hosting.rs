@@ -109,7 +109,7 @@ impl Node {
             let handle = &boot.handle;
             tracing::info!(event = "replica-added", shard = %handle.id, "creating a replica on this node");
             if handle.is_quarantined() {
-                self.replicas.arriving.lock().insert(handle.id);
+                self.replicas.await_snapshot(handle.id);
             }
             self.send_to_state(handle.id, StateInput::Host(handle.clone()));
             self.send_to_consensus(handle.id, ConsensusInput::Host(boot.into()));

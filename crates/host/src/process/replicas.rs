@@ -150,6 +150,11 @@ impl Replicas {
         *self.damaged_at.lock() = Some(clock::now());
     }
 
+    /// Records that a new replica waits for its first snapshot.
+    pub fn await_snapshot(&self, shard: ShardId) {
+        self.arriving.lock().insert(shard);
+    }
+
     /// Records that a quarantined or new replica was rebuilt from its peers.
     pub fn rebuilt(&self, shard: ShardId) {
         tracing::info!(event = "replica-rebuilt", %shard, "replica rebuilt");

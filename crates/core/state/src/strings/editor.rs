@@ -7,7 +7,6 @@ use crate::env::Formats;
 use crate::notifications::Event;
 use crate::records::{Name, Record};
 use crate::reply::{Outcome, STRING_TOO_LONG, fail};
-use bytes::Bytes;
 use std::ops::Range;
 
 /// A string that is being changed. Its META record is written by `commit`.
@@ -22,8 +21,7 @@ pub(crate) struct Editor {
 }
 
 enum Body {
-    /// All its bytes, and those that it had.
-    Whole(Vec<u8>, Bytes),
+    Whole(Vec<u8>),
     Chunked(Chunked),
 }
 
@@ -55,10 +53,10 @@ impl Editor {
                 Body::Chunked(Chunked::holding(ctx, &name, &bytes)?.resized(len))
             }
             whole => {
-                let (old_bytes, mut bytes) = (whole.into_bytes(ctx)?, Vec::with_capacity(len));
-                bytes.extend_from_slice(&old_bytes);
+                let mut bytes = Vec::with_capacity(len);
+                bytes.extend_from_slice(&whole.into_bytes(ctx)?);
                 bytes.resize(len, 0);
-                Body::Whole(bytes, old_bytes)
+                Body::Whole(bytes)
             }
         };
         Ok(Editor { name, old, body, old_len, is_detached, changed: len > old_len })
@@ -68,7 +66,7 @@ impl Editor {
     pub(crate) fn write(&mut self, ctx: &mut Ctx<'_>, at: usize, patch: &[u8]) -> Outcome<()> {
         self.changed = true;
         match &mut self.body {
-            Body::Whole(bytes, _) => bytes[at..][..patch.len()].copy_from_slice(patch),
+            Body::Whole(bytes) => bytes[at..][..patch.len()].copy_from_slice(patch),
             Body::Chunked(chunked) => chunked.write(ctx, at, patch, self.old_len)?,
         }
         Ok(())
@@ -83,9 +81,12 @@ impl Editor {
     ) -> Outcome<()> {
         let inside = |len: usize| range.start.min(len)..range.end.min(len);
         match &mut self.body {
-            Body::Whole(bytes, _) => {
+            Body::Whole(bytes) => {
                 let range = inside(bytes.len());
-                change(&mut bytes[range]);
+                let part = &mut bytes[range];
+                let before = part.to_vec();
+                change(part);
+                self.changed |= *part != *before;
             }
             Body::Chunked(chunked) => self.changed |= chunked.edit(ctx, inside(chunked.len), change)?,
         }
@@ -97,8 +98,8 @@ impl Editor {
         let Editor { name, old, body, is_detached, mut changed, .. } = self;
         let expire_ms = old.as_ref().and_then(|old| old.head.expire_ms);
         let (head, body) = match body {
-            Body::Whole(bytes, old_bytes) => {
-                changed |= old.is_none() || old_bytes != bytes;
+            Body::Whole(bytes) => {
+                changed |= old.is_none();
                 if !changed {
                     return Ok(());
                 }

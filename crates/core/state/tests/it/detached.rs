@@ -117,6 +117,18 @@ fn a_bit_write_that_changes_nothing_neither_converts_it_nor_aborts_a_watch() {
 }
 
 #[test]
+fn bit_writes_that_cancel_out_abort_a_watch_at_every_size() {
+    for size in [1, 9_000, 2 << 20] {
+        let mut shard = new();
+        expect(&mut shard, &format!("SET k \"a\"*{size} => OK"));
+        shard.watch(1, &["k".into()]);
+        reply(&mut shard, "BITFIELD k INCRBY u8 0 1 INCRBY u8 0 -1");
+        assert!(shard.take(1) != state::WatchOutcome::Clean, "{size} bytes");
+        sweep_and_check(&mut shard);
+    }
+}
+
+#[test]
 fn its_records_are_stable() {
     let mut shard = new();
     let mut value = b"HYLL".to_vec();

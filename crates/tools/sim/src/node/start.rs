@@ -139,7 +139,7 @@ impl Start {
         let shards = map.shards.len().div_ceil(disks.logs.len().max(1)) as u64;
         let mut booted = boot((id, engine), map, &store, &recovered, origin, now).map_err(|e| e.to_string())?;
         booted.discard(|shard| !kept.contains(shard.0));
-        let Boot { table, workers: boots, rebuilt } = booted;
+        let Boot { table, workers: boots, rebuilt, arriving } = booted;
         let shared = Arc::new(Shared::new(id, table));
         let mut report = Recoveries::default();
         let mut workers = Vec::new();
@@ -176,7 +176,7 @@ impl Start {
             connections: BTreeMap::new(),
             watching: Watching::default(),
             forwarded: BTreeMap::new(),
-            quarantined: rebuilt.iter().map(|(shard, _)| *shard).collect(),
+            quarantined: rebuilt.iter().map(|(shard, _)| *shard).chain(arriving).collect(),
             condition: Eligibility::Eligible,
             is_at_reserve: false,
             proxies: shape.proxies,
