@@ -15,7 +15,6 @@ mod effects;
 mod invariants;
 mod lag;
 mod leadership;
-mod logged_state;
 mod members;
 mod merged_logs;
 mod messages;
@@ -38,9 +37,8 @@ use crate::worker::shard_set::ShardSet;
 use archive_lag::ArchiveLag;
 use bulk::Bulk;
 use catch_up::CatchUp;
-use consensus::{Barrier, Config, Group, MessageKind, Ready, Restored, Role};
+use consensus::{Barrier, Config, Group, HardState, MessageKind, Ready, Restored, Role};
 use effects::Round;
-use logged_state::LoggedState;
 use merged_logs::MergedLog;
 use proposals::Proposals;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -87,7 +85,9 @@ struct Slot<D: Disk> {
     led_since: Mono,
     /// Pending writes in order: persist number, whether it is durable, and bytes.
     persisting: VecDeque<(u64, bool, u64)>,
-    hard_state: LoggedState,
+    /// The latest hard state, and the last one written.
+    hard_state: HardState,
+    written: HardState,
     barriers: BTreeMap<Barrier, u64>,
     role: (Role, u64, Option<NodeId>),
     /// The last index as published in the handle.
@@ -232,7 +232,8 @@ impl<D: Disk + Clone> ConsensusSide<D> {
             reconciled_at: now,
             led_since: now,
             persisting: VecDeque::new(),
-            hard_state: LoggedState::new(written),
+            hard_state: written,
+            written,
             barriers: BTreeMap::new(),
             published_last: None,
             start: start.0,

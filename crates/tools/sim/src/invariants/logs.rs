@@ -8,12 +8,10 @@ use node::ShardHandle;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use stdx::{NodeId, ShardId, crc};
 use storage::MemDisk;
-use storage::log::{Damage, LogEntry, LogReader, Record, WriteSet};
+use storage::log::{Damage, LogReader, Record, WriteSet};
 
 /// Bytes of entries read at once when a process starts: more than any log of a simulation holds.
 const READ_BYTES_MAX: u64 = 1 << 30;
-/// The kind of a membership entry in the log's format.
-const MEMBERSHIP: u8 = 1;
 
 /// The state of a process's logs at its start.
 #[derive(Default)]
@@ -39,8 +37,6 @@ pub struct Recovery {
     pub ballot: Ballot,
     start: u64,
     entries: Vec<(u64, u32)>,
-    /// The membership entries that it does not know to be committed.
-    open_changes: usize,
 }
 
 impl Recovery {
@@ -48,17 +44,15 @@ impl Recovery {
     pub fn of(handle: &ShardHandle, restored: &Restored, log: &LogReader<MemDisk>, worker: usize) -> Recovery {
         let (shard, start) = (handle.id, restored.start.0);
         let entries = log.entries(shard, start + 1, restored.last.0 + 1, READ_BYTES_MAX).unwrap_or_default();
-        let is_open_change = |e: &&LogEntry| e.index > restored.hard_state.commit && e.kind == MEMBERSHIP;
-        let open_changes = entries.iter().filter(is_open_change).count();
         let entries = entries.iter().map(|e| (e.term, crc::crc32c(&e.data))).collect();
         let (quarantined, ballot) = (handle.is_quarantined(), (restored.hard_state.term, restored.hard_state.vote.0));
-        Recovery { shard, applied: restored.applied, worker, quarantined, ballot, start, entries, open_changes }
+        Recovery { shard, applied: restored.applied, worker, quarantined, ballot, start, entries }
     }
 
     /// A replica without entries.
     #[cfg(test)]
     pub fn empty(shard: ShardId, ballot: Ballot, quarantined: bool) -> Recovery {
-        Recovery { shard, applied: 1, worker: 0, quarantined, ballot, start: 1, entries: Vec::new(), open_changes: 0 }
+        Recovery { shard, applied: 1, worker: 0, quarantined, ballot, start: 1, entries: Vec::new() }
     }
 }
 
@@ -136,9 +130,6 @@ impl Logs {
             if !replica.quarantined && found.damage[replica.worker].iter().any(concerns) {
                 return Err(format!("{node} goes on with the log of {}, which is damaged", replica.shard));
             }
-            if !replica.quarantined && replica.open_changes > 1 {
-                return Err(format!("{node} restarts {} with a membership that is two changes old", replica.shard));
-            }
             // Booting discards such a log, in a write that `durable` does not see.
             if replica.quarantined && log.last() == 0 {
                 self.begun_anew.insert(key);
@@ -213,6 +204,7 @@ impl Logs {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use storage::log::LogEntry;
 
     const SHARD: ShardId = ShardId(1);
 

@@ -98,7 +98,10 @@ impl<D: Disk + Clone> Slot<D> {
         }
     }
 
-    /// Turns Raft's unstable state into log records. Returns whether there was nothing to write, so that the group was told at once.
+    /// Turns Raft's unstable state into log records. A bare advance of the commit index is written with the next
+    /// entries: it can be learned again, and an fsync of its own would double the cost of every write. It must not wait
+    /// longer, because `Group::secure_membership` relies on an entry to make it durable.
+    /// Returns whether there was nothing to write, so that the group was told at once.
     #[inline]
     fn persist(&mut self, persist: Persist, round: &mut Round<'_>) -> bool {
         let (shard, records) = (self.handle.id, &mut *round.records);
@@ -114,9 +117,11 @@ impl<D: Disk + Clone> Slot<D> {
             records.push(Record::Start { shard, index: meta.index, term: meta.term });
             round.out.push(ConsensusOutput::State(StateEvent::SnapshotAccepted(shard, meta)));
         }
-        if let Some(HardState { term, vote, commit }) =
-            self.hard_state.advance(persist.hard_state, &persist.entries, round.now)
-        {
+        self.hard_state = persist.hard_state.unwrap_or(self.hard_state);
+        let voted = (self.hard_state.term, self.hard_state.vote) != (self.written.term, self.written.vote);
+        if voted || (!persist.entries.is_empty() && self.hard_state != self.written) {
+            self.written = self.hard_state;
+            let HardState { term, vote, commit } = self.hard_state;
             records.push(Record::HardState { shard, state: storage::log::HardState { term, vote: vote.0, commit } });
         }
         if !persist.entries.is_empty() {
