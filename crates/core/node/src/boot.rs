@@ -118,8 +118,8 @@ pub fn boot<D: Disk>(
         let (restored, first, reason) = restore(shard, &applied, &logs[worker], origin_of(shard));
         let reason = reason.or_else(|| replica.damage());
         handle.set_quarantined(reason.is_some());
-        let is_moving_here = !record.from.is_empty() && !record.from.contains(&node.0);
-        if is_moving_here && applied.index == 0 && is_intact_without(&logs[worker].1, shard) {
+        let is_newcomer = record.newcomers().any(|newcomer| newcomer == node.0);
+        if is_newcomer && applied.index == 0 && has_never_had_state(&logs[worker].1, shard) {
             arriving.push(shard);
         } else {
             rebuilt.extend(reason.map(|why| (shard, why)));
@@ -138,8 +138,8 @@ fn has_never_logged(log: &Recovered, shard: ShardId) -> bool {
     log.damaged.is_empty() && !log.groups.contains_key(&shard) && log.groups.values().any(|group| group.start.index > 0)
 }
 
-/// Whether a log has no damage, and has never continued from a snapshot of the shard.
-fn is_intact_without(log: &Recovered, shard: ShardId) -> bool {
+/// Whether an intact log shows that a replica has never installed a snapshot. Unlike with `has_never_logged`, it may have a term.
+fn has_never_had_state(log: &Recovered, shard: ShardId) -> bool {
     log.damaged.is_empty() && log.groups.get(&shard).is_none_or(|group| group.start.index == 0)
 }
 

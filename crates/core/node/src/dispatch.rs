@@ -113,6 +113,15 @@ impl<R> Flight<R> {
         (self.task.request.shard, self.task.request.session)
     }
 
+    /// Whether later requests of its connection may be on their way, and must not overtake it. An untracked request could fail at
+    /// its worker, or return from there, after they have gone to the next leader.
+    fn may_have_successors(&self, table: &RouteTable) -> bool {
+        let Task { request, place, blocking, .. } = &self.task;
+        // Requests of a `sharded` namespace have no place, and keep their order only within a slot.
+        let is_ordered_by_slot = || matches!(request.work.scope(), Scope::Slot(_)) && table.is_sharded(request.shard);
+        place.is_some() || (self.was_bounced && blocking.is_none() && is_ordered_by_slot())
+    }
+
     /// Whether it arrived before `later` and belongs to `stream`.
     fn precedes(&self, later: &Flight<R>, stream: Stream) -> bool {
         self.order < later.order && self.stream() == stream
@@ -403,13 +412,7 @@ impl<R> Dispatcher<R> {
         let pinned_to = self.streams.get(&flight.stream()).map(|state| state.node);
         let is_free = |leader| pinned_to.is_none_or(|node| node == leader);
         let gives_up = !flight.is_resend && now.since(since) >= RETRY_DELAY;
-        // Requests of a `sharded` namespace have no place. A second bounce would queue one behind later requests for its slot.
-        let keeps_order = flight.was_bounced
-            && flight.task.blocking.is_none()
-            && matches!(flight.task.request.work.scope(), Scope::Slot(_))
-            && table.is_sharded(shard);
-        // A worker could fail a request after later ones of its connection have gone to the next leader.
-        let is_in_pipeline = (flight.task.place.is_some() || keeps_order) && self.is_exactly_once;
+        let is_in_pipeline = self.is_exactly_once && flight.may_have_successors(table);
         let stays_tracked = pinned_to.is_some() || flight.is_resend || flight.has_parked_successors || is_in_pipeline;
         let worker = handle.worker;
         match handle.leader() {
