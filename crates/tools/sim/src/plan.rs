@@ -307,7 +307,8 @@ impl Plan {
             let (at, node) = (CALM + (self.faulty - CALM).mul_f64(rng.unit() / 2.0), NodeId(1));
             self.faults.push(Fault::instant(at, Kind::FullCluster, node, rng.next_u64()));
         }
-        if rng.one_in(ACCIDENTS_ONE_IN) {
+        // A full cluster truncates all logs, and with them the entries that the only intact replica may lack.
+        if rng.one_in(ACCIDENTS_ONE_IN) && !self.has(Kind::FullCluster) {
             self.draw_series(&[Kind::DoubleDamage], rng);
         }
     }

@@ -171,6 +171,12 @@ impl Logs {
         self.logs.get(&(shard, node)).map_or(0, ReplicaLog::last)
     }
 
+    /// The range of each log of a shard, such as `n1 (5, 9]`.
+    pub fn describe(&self, shard: ShardId) -> String {
+        let logs = self.logs.range((shard, NodeId(0))..=(shard, NodeId(u64::MAX)));
+        Vec::from_iter(logs.map(|((_, node), log)| format!("{node} ({}, {}]", log.start, log.last()))).join(", ")
+    }
+
     /// Whether the log of `node` holds the entry, or begins after it, or did so when it was lost.
     pub fn holds(&self, node: NodeId, shard: ShardId, entry: &Print) -> bool {
         let replica = (shard, node);

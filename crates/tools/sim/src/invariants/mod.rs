@@ -302,4 +302,9 @@ impl Invariants {
     pub fn last(&self, node: NodeId, shard: ShardId) -> u64 {
         self.logs.last(node, shard)
     }
+
+    /// The entries that each replica of a shard holds, for a failure's message.
+    pub fn describe_logs(&self, shard: ShardId) -> String {
+        self.logs.describe(shard)
+    }
 }

@@ -422,6 +422,11 @@ impl SimNode {
         self.liveness.check_invariants();
     }
 
+    /// A shard whose replica here is being rebuilt.
+    pub fn first_quarantined(&self) -> Option<ShardId> {
+        self.quarantined.first().copied()
+    }
+
     /// Whether a replica here is being rebuilt.
     pub fn is_quarantined(&self, shard: ShardId) -> bool {
         self.quarantined.contains(&shard)

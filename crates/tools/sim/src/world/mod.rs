@@ -452,7 +452,10 @@ impl World {
         for (id, slot) in self.nodes.iter() {
             match &slot.process {
                 None => return Some(format!("{id} is down")),
-                Some(process) if !process.is_intact() => return Some(format!("{id} has replicas to be rebuilt")),
+                Some(process) if let Some(shard) = process.first_quarantined() => {
+                    let logs = self.invariants.describe_logs(shard);
+                    return Some(format!("{id} has replicas to be rebuilt: {shard}, whose logs are {logs}"));
+                }
                 Some(_) if slot.disks.is_corrupt() => return Some(format!("{id} still has a damaged table")),
                 Some(_) => {}
             }
