@@ -193,6 +193,12 @@ impl Cell {
         self.value_dots().any(|dot| !earlier.values.knows(dot))
     }
 
+    /// Whether both have the same values and increments, so that merging them can change only the deadline. The values' bytes may be omitted.
+    #[must_use]
+    pub fn has_same_writes(&self, other: &Cell) -> bool {
+        self.values.has_same_writes(&other.values) && self.counter == other.counter
+    }
+
     /// Empties the values, for a site that has them.
     pub fn omit_values(&mut self) {
         self.values.omit_values();

@@ -66,6 +66,12 @@ impl<T: Value> Register<T> {
         self.time().map_or(now, |time| now.max(time.saturating_add(1)))
     }
 
+    /// Whether both have the same entries, apart from their values.
+    pub fn has_same_writes(&self, other: &Register<T>) -> bool {
+        let write = |entry: &Entry<T>| (entry.writer, entry.number, entry.is_removed, entry.time);
+        self.0.iter().map(write).eq(other.0.iter().map(write))
+    }
+
     /// Empties the values, and keeps their writes.
     pub fn omit_values(&mut self) {
         self.0.iter_mut().for_each(|entry| entry.value = T::default());

@@ -12,7 +12,7 @@ use crate::scripting::{Deadline, Scripts};
 use crate::sites::Journal;
 use crate::split;
 use crate::staging::{Staging, split_record};
-use crate::strings::Detached;
+use crate::strings::{self, Detached};
 use crate::subjects::retention;
 use crate::wait::Wait;
 use bytes::Bytes;
@@ -457,11 +457,12 @@ impl Ctx<'_> {
     /// Deletes an expired key.
     pub(crate) fn remove_expired(&mut self, name: &Name, record: &Record) -> Outcome<()> {
         // The caller's record may lack its string.
-        let whole = if self.journal.is_recording() { self.get(name.record())? } else { None };
+        let stored = if self.journal.is_recording() { self.get(name.record())? } else { None };
+        let whole = stored.map(|stored| strings::outlasting(self, name, Record::of(stored)?)).transpose()?;
         self.discard(name, record)?;
         self.erase(name, record)?;
         if let Some(whole) = whole {
-            self.journal.expired(name, Record::of(whole)?);
+            self.journal.expired(name, whole);
         }
         self.staging()?.touch_expired(name.db(), name.user());
         self.accesses().counters.expired.fetch_add(1, Relaxed);
@@ -495,8 +496,7 @@ impl Ctx<'_> {
     }
 
     fn discard_parts(&mut self, name: &Name, record: &Record, home: Home) -> Outcome<()> {
-        // A site's journal still reads an expired string after this.
-        if let Some(string) = Detached::decode(name, record)?.filter(|_| self.journal.is_off()) {
+        if let Some(string) = Detached::decode(name, record)? {
             return string.delete(self);
         }
         eviction::discarded(self, name, record, None)?;

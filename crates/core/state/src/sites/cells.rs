@@ -48,6 +48,8 @@ pub(super) struct KeyCells {
     pub head: Cell,
     summary: Summary,
     stored: (Stored, Summary),
+    /// The head has only the beginning of its winning string, and the visible record has all of it.
+    lacks_string: bool,
 }
 
 impl KeyCells {
@@ -62,7 +64,7 @@ impl KeyCells {
 
     pub fn read(ctx: &Ctx<'_>, progress: &Progress, place: Place) -> Outcome<KeyCells> {
         let (stored, flush) = (load(ctx, &place.0, place.slot())?, progress.flushes.get(&place.db()));
-        let mut cells = KeyCells { place, head: stored.0.cell.clone(), summary: stored.1, stored };
+        let mut cells = KeyCells { place, head: stored.0.cell.clone(), summary: stored.1, stored, lacks_string: false };
         if let Some(flush) = flush.filter(|flush| cells.summary.flushed < flush.marker) {
             let branch = flush.branch_after(std::mem::replace(&mut cells.summary.flushed, flush.marker));
             if cells.visible().is_some() {
@@ -75,6 +77,8 @@ impl KeyCells {
                 cells.end_lapse();
             }
         }
+        cells.lacks_string =
+            cells.lapsed_at().is_none() && cells.head.winner_mut().is_some_and(|kept| kept.len() == KEPT_BYTES);
         Ok(cells)
     }
 
@@ -121,17 +125,26 @@ impl KeyCells {
 
     /// Completes the winning string from the visible record.
     pub fn load_string(&mut self, ctx: &mut Ctx<'_>) -> Outcome<()> {
-        if self.lacks_string() {
+        if self.lacks_string {
             let (name, record) = self.record(ctx)?;
             self.take_string(ctx, &name, record.ok_or_else(|| damaged("a cell without its visible string"))?)?;
         }
         Ok(())
     }
 
+    /// The string that clients see, unless only the visible record has it.
+    pub fn loaded_text(&self) -> Option<Bytes> {
+        debug_assert!(
+            !self.lacks_string || self.head.longest_value() >= KEPT_BYTES,
+            "a string is loaded before it is replaced"
+        );
+        self.head.text().filter(|_| !self.lacks_string)
+    }
+
     /// The length of the longest value, also if the head keeps only its beginning.
-    pub fn longest_string(&mut self, ctx: &mut Ctx<'_>) -> Outcome<usize> {
+    pub fn longest_string(&self, ctx: &mut Ctx<'_>) -> Outcome<usize> {
         let kept = self.head.longest_value();
-        if !self.lacks_string() {
+        if !self.lacks_string {
             return Ok(kept);
         }
         let (name, record) = self.record(ctx)?;
@@ -139,13 +152,10 @@ impl KeyCells {
         Ok(value.map_or(0, |value| value.len()).max(kept))
     }
 
-    fn lacks_string(&mut self) -> bool {
-        self.lapsed_at().is_none() && self.head.winner_mut().is_some_and(|kept| kept.len() == KEPT_BYTES)
-    }
-
     fn take_string(&mut self, ctx: &Ctx<'_>, name: &Name, record: Record) -> Outcome<()> {
         let string = strings::load(ctx, name, record)?;
         self.head.winner_mut().into_iter().for_each(|kept| kept.clone_from(&string));
+        self.lacks_string = false;
         Ok(())
     }
 
@@ -161,7 +171,7 @@ impl KeyCells {
 
     /// Keeps an expired key whose visible `record` was just deleted.
     pub fn lapse(&mut self, ctx: &Ctx<'_>, name: &Name, record: Record) -> Outcome<()> {
-        if self.lacks_string() {
+        if self.lacks_string {
             self.take_string(ctx, name, record)?;
             // The whole string is no news for the feed.
             self.stored.0.cell.clone_from(&self.head);

@@ -172,7 +172,10 @@ fn merge_key(
     };
     let is_persistent_at_source = incoming.is_persistent();
     let mut cells = KeyCells::read(ctx, progress, incoming.place)?;
-    cells.load_string(ctx)?;
+    let is_renewal = incoming.is_abridged && incoming.head.has_same_writes(&cells.head);
+    if !is_renewal {
+        cells.load_string(ctx)?;
+    }
     if incoming.is_abridged {
         incoming.head.complete_from(&cells.head);
     }

@@ -244,7 +244,6 @@ pub(super) fn retime(ctx: &mut Ctx<'_>, cells: &mut KeyCells) -> Outcome<bool> {
     let site = ctx.staging()?.site();
     let Some(ttl) = corrected(&site.progress, cells) else { return Ok(false) };
     let dot = site.next_dot();
-    cells.load_string(ctx)?;
     cells.head.move_deadline(dot, ttl.at_ms);
     cells.set_provisional_ttl(ttl);
     let is_revived = cells.lapsed_at().is_some() && !cells.stays_lapsed(ctx.env.now_ms);

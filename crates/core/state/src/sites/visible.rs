@@ -15,14 +15,14 @@ use crate::sweep::weight;
 use crate::{hashes, sets, strings, zsets};
 use std::ops::ControlFlow;
 
-/// Brings a key's visible records up to its head, whose string is loaded, and to the `changed` members.
+/// Brings a key's visible records up to its head, and to the `changed` members. The head's string is loaded, or unchanged.
 pub(super) fn show(ctx: &mut Ctx<'_>, cells: &KeyCells, changed: Vec<Member>) -> Outcome<()> {
     if cells.lapsed_at().is_some() {
         return Ok(());
     }
     let (env, journal) = (ctx.env, std::mem::replace(&mut ctx.journal, Journal::Merging));
     // At time 0 no writer deletes an expired key, whose deadline another site may have renewed.
-    ctx.env = Env { db: cells.place.db() as u16, now_ms: 0, formats: Formats::Extended, ..env };
+    ctx.env = Env { db: cells.place.db() as u16, now_ms: 0, formats: env.formats.max(Formats::Extended), ..env };
     let shown = if cells.place.db() >= TAGS { show_tag(ctx, cells) } else { show_key(ctx, cells, changed, env.now_ms) };
     (ctx.env, ctx.journal) = (env, journal);
     shown
@@ -55,7 +55,7 @@ fn show_key(ctx: &mut Ctx<'_>, cells: &KeyCells, mut changed: Vec<Member>, now_m
     if let Some(gone) = old.take_if(|old| Some(old.head.kind) != cells.visible()) {
         if gone.expired(now_ms) { ctx.remove_expired(&name, &gone)? } else { ctx.remove(&name, &gone)? }
     }
-    if let Some(text) = cells.head.text() {
+    if let Some(text) = cells.loaded_text() {
         if old.clone().map(|old| strings::load(ctx, &name, old)).transpose()?.as_ref() != Some(&text) {
             strings::put(ctx, &name, old.as_ref(), string_head(deadline), &text)?;
             return ctx.notify(Event::string("set"), &name);

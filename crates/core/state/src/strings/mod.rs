@@ -31,7 +31,7 @@ pub(crate) use detached::Detached;
 pub(crate) use editor::Editor;
 pub(crate) use replicate::{has_shrunk, is_remembered, replicate, replicate_patches, whole_value};
 pub(crate) use spilled::{spilled_head, stored_bytes};
-pub(crate) use value::{Value, load, read};
+pub(crate) use value::{Value, load, outlasting, read};
 pub(crate) use whole::{put, put_changed, put_head};
 
 /// The longest string that stays in its META record, which each change of the string or its expiry logs whole.

@@ -3,7 +3,7 @@
 use super::chunked::{Chunked, Visit};
 use super::detached::Detached;
 use super::spilled::{Form, Header};
-use crate::ctx::{Ctx, typed};
+use crate::ctx::{Ctx, string_head, typed};
 use crate::records::{Flags, Name, Record, Type};
 use crate::reply::Outcome;
 use bytes::Bytes;
@@ -105,6 +105,12 @@ pub(crate) fn load(ctx: &Ctx<'_>, name: &Name, record: Record) -> Outcome<Bytes>
         return Value::of(name, record)?.into_bytes(ctx);
     }
     Ok(typed(record, Type::String)?.body)
+}
+
+/// A record that can still be read after its key is deleted. A detached string's fragment goes with the key, so it is loaded.
+pub(crate) fn outlasting(ctx: &Ctx<'_>, name: &Name, record: Record) -> Outcome<Record> {
+    let Some(string) = Detached::decode(name, &record)? else { return Ok(record) };
+    Ok(Record { head: string_head(record.head.expire_ms), body: string.slice(ctx, 0..string.len())? })
 }
 
 /// The whole string under a key of the connection's database.

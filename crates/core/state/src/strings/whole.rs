@@ -10,11 +10,9 @@ use crate::env::Formats;
 use crate::records::{Flags, Head, Name, Record, Type};
 use crate::reply::Outcome;
 
-/// Whether a string of this length is detached. A site's cells need the plain record of an expired string.
+/// Whether a string of this length is detached.
 fn is_detached(ctx: &Ctx<'_>, len: usize) -> bool {
-    (PLAIN_BYTES_MAX + 1..=detached::BYTES_MAX).contains(&len)
-        && ctx.env.allows(Formats::DetachedStrings)
-        && ctx.journal.is_off()
+    (PLAIN_BYTES_MAX + 1..=detached::BYTES_MAX).contains(&len) && ctx.env.allows(Formats::DetachedStrings)
 }
 
 /// Writes a whole string, replacing `old` of any type.

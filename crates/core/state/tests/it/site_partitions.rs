@@ -1,14 +1,15 @@
 //! Three sites, of which some cannot reach each other: expiry, TTLs, libraries, retention and relayed acknowledgements.
 
+use crate::large::cost;
 use crate::sites::{contents, is_refused, run};
 use crate::support::{Pace, Shard, command};
 use command::{Reply, SlotRange};
 use privacy::{Action, Request, Retention, Target};
 use prost::Message;
-use state::Layout;
 use state::records::Kind;
 use state::sites::{Answer, Membership, Status, answer};
 use state::subjects::{Published, verify_index};
+use state::{Formats, Layout};
 
 pub const EU: usize = 0;
 pub const US: usize = 1;
@@ -292,6 +293,60 @@ fn a_change_of_ttl_does_not_send_the_value() {
         assert!(sites.exchange(&ALL) < 5_000);
     }
     sites.converge();
+}
+
+#[test]
+fn no_site_logs_or_reads_the_value_for_a_change_of_ttl() {
+    for size in [4_097, 500_000, 1 << 20, 2 << 20] {
+        let mut sites = Sites::new();
+        sites.run(EU, &format!("SET k \"v\"*{size}"));
+        sites.converge();
+        for (from, to, line) in [(EU, US, "EXPIRE k 600"), (US, EU, "PERSIST k"), (AP, US, "GETEX k EX 900")] {
+            sites.wait(1_000);
+            sites.converge();
+            assert!(cost(&mut sites.0[from], line).0 < 1_000, "{line} on {size} bytes");
+            // Without its fragments, a merge that reads the value fails or repairs it.
+            let fragments = Vec::from_iter(sites.0[to].base.0.extract_if(.., |key, _| key[0] == Kind::Sub as u8));
+            assert!(!fragments.is_empty(), "a merged string of {size} bytes is spilled");
+            sites.0[to].applied = Some(Vec::new());
+            sites.pull(to, from).unwrap();
+            sites.0[to].base.0.extend(fragments);
+            sites.0[to].settle();
+            let logged: usize = sites.0[to].applied.take().unwrap().iter().map(storage::Batch::size).sum();
+            assert!(logged < 1_000, "the merge of {line} on {size} bytes logs {logged}");
+        }
+        sites.converge();
+        assert_eq!([sites.run(US, "TTL k"), sites.run(US, "STRLEN k")], [900, size].map(Reply::Integer));
+    }
+}
+
+#[test]
+fn a_large_string_leaves_no_fragment_in_any_site() {
+    let changes =
+        [("SET k \"w\"*9000", 1), ("SET k small", 0), ("DEL k", 0), ("RENAME k other", 1), ("PEXPIRE k 1", 0)];
+    for (line, left) in changes {
+        let mut sites = Sites::new();
+        sites.run(EU, "SET k \"v\"*20000");
+        sites.converge();
+        assert!(!sites.run(US, line).is_error(), "{line}");
+        sites.wait(2_000);
+        sites.converge();
+        for site in &mut sites.0 {
+            site.settle();
+            assert_eq!(site.base.0.keys().filter(|key| key[0] == Kind::Sub as u8).count(), left, "{line}");
+        }
+    }
+}
+
+#[test]
+fn sites_detach_no_string_while_an_earlier_release_may_read_it() {
+    let mut sites = Sites::new();
+    sites.0.iter_mut().for_each(|site| site.env.formats = Formats::Extended);
+    sites.run(EU, "SET k \"v\"*20000");
+    sites.converge();
+    sites.run(US, "EXPIRE k 600");
+    sites.converge();
+    assert!(sites.0.iter().all(|site| site.base.0.keys().all(|key| key[0] != Kind::Sub as u8)));
 }
 
 #[test]

@@ -12,6 +12,8 @@ pub const TALLY: Key = "tally";
 pub const KEYS: [Key; 6] = ["string", "hash", "mixed", "other", SESSION, TALLY];
 /// A site deletes and uncovers a key with more members in steps.
 pub const MEMBERS_AT_ONCE: usize = 128;
+/// A string of this length lies in a sub-record.
+const DETACHED_BYTES: usize = 4_100;
 /// One command in so many names a member twice.
 const REPEATS_ONE_IN: u64 = 4;
 
@@ -108,7 +110,10 @@ impl Operation {
             (Type::Set, _) => String::new(),
             (Type::SortedSet, _) | (_, 0..4) => number.to_string(),
             (_, 4) => format!("v{number}"),
-            _ => format!("{number:x>width$}", width = pick(rng, &[64, 65, 66, 90])),
+            _ => {
+                let longest = if kind == Type::String && number.is_multiple_of(2) { DETACHED_BYTES } else { 90 };
+                format!("{number:x>width$}", width = pick(rng, &[64, 65, 66, longest]))
+            }
         };
         let deadline = (key == SESSION || rng.one_in(2)).then(|| draw_deadline(rng, now_ms));
         match rng.below(14) {
