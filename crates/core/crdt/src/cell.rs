@@ -91,10 +91,12 @@ impl Cell {
     }
 
     /// Whether each of the two cells that were merged into this one has brought a deadline that the other lacked, and `is_old` holds
-    /// for one of the deadlines.
+    /// for one of the deadlines that no deletion wrote.
     pub fn has_rival_deadlines_from(&self, sides: [&Cell; 2], is_old: impl Fn(Dot) -> bool) -> bool {
         let live = || self.deadlines.live().map(|(dot, _)| dot);
-        sides.iter().all(|side| live().any(|dot| !side.deadlines.knows(dot))) && live().any(is_old)
+        // A flush gives old sequence numbers to the deadlines of its deletions, which lose to those of every new key.
+        sides.iter().all(|side| live().any(|dot| !side.deadlines.knows(dot)))
+            && self.deadlines.live_after(TIME_OF_DELETION).any(is_old)
     }
 
     /// Whether the winning deadline has passed, and a concurrent one has not.

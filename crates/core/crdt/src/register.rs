@@ -136,6 +136,14 @@ impl<T: Value> Register<T> {
         self.0.iter().filter(|entry| !entry.is_removed).map(|entry| (entry.writer.dot(entry.number), &entry.value))
     }
 
+    /// The writes that are not removed, and have a time above this one.
+    pub fn live_after(&self, time: u64) -> impl Iterator<Item = Dot> {
+        self.0
+            .iter()
+            .filter(move |entry| !entry.is_removed && entry.time > time)
+            .map(|entry| entry.writer.dot(entry.number))
+    }
+
     /// The values with this time that are not removed.
     pub fn live_at(&self, time: u64) -> impl Iterator<Item = &T> {
         self.0.iter().filter(move |entry| !entry.is_removed && entry.time == time).map(|entry| &entry.value)

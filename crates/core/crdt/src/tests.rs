@@ -116,3 +116,15 @@ fn the_encoding_is_pinned() {
     let (first, writer) = ([0, 2, 8, 3, 3, 0, 6, 0, 0, 0], [0x88, 0x80, 0x80, 0x80, 0x10, 5, 0, 0, 0, 0, 0, 0, 0]);
     assert_eq!(encoded(&cell), [&first[..], &writer, &[3, 4, 0, 7, 0, 0, 0, 3, 0, 6, 0]].concat());
 }
+
+#[test]
+fn the_deadline_of_a_deletion_is_no_stale_rival() {
+    let dot = |site, number| Dot { site, branch: 0, number };
+    let (mut set, mut new) = (Cell::default(), Cell::default());
+    set.set_with_deadline(dot(1, 1), 5, "old".into(), Some(9));
+    new.set_with_deadline(dot(2, 1), 6, "new".into(), None);
+    let mut flushed = set.clone();
+    flushed.delete_key(dot(1, 2));
+    let rivals = |old: &Cell| merged(old, &new).has_rival_deadlines_from([old, &new], |dot| dot.site == 1);
+    assert_eq!([rivals(&set), rivals(&flushed)], [true, false]);
+}

@@ -3,7 +3,9 @@
 //! Such a key *lapses*: its visible records are deleted, so it counts towards no limit, and only its cells keep it. The feed does not
 //! change. The key returns if a merge renews it, and is deleted once every site has reported a time past its deadline.
 //!
-//! Invariant: a lapsed key has no visible record, one record in the index, and its whole string in its head cell.
+//! Invariants:
+//! - A lapsed key has no visible record, one record in the index, and its whole string in its head cell.
+//! - No write finds a key lapsed whose deadline lies ahead, as it does after a rewind. The write would replace the key in all sites.
 
 use super::cells::{KeyCells, Member, VISITED_AT_ONCE};
 use super::records::{self, Place, lapsed_end, lapsed_start, parse_lapsed};
@@ -20,6 +22,20 @@ pub(super) fn revive(ctx: &mut Ctx<'_>, cells: &mut KeyCells) -> Outcome<Vec<Mem
     cells.visit_members(ctx, &cells.place.member_key(collection, &[]), VISITED_AT_ONCE)
 }
 
+/// Brings a key up to a correction of the clock: moves a provisional deadline, and shows the key if only the wrong clock had expired it.
+/// Returns whether the cells have changed; the caller then saves them.
+pub(super) fn follow_clock(ctx: &mut Ctx<'_>, cells: &mut KeyCells) -> Outcome<bool> {
+    if provisional::retime(ctx, cells)? {
+        return Ok(true);
+    }
+    let is_alive = cells.lapsed_at().is_some_and(|at_ms| at_ms >= ctx.env.now_ms);
+    if is_alive {
+        let members = revive(ctx, cells)?;
+        visible::show(ctx, cells, members)?;
+    }
+    Ok(is_alive)
+}
+
 /// Deletes the lapsed keys that no site has renewed, and shows those that only a wrong clock had expired. Returns whether there were any.
 pub(super) fn sweep(ctx: &mut Ctx<'_>, max: usize) -> Outcome<bool> {
     let (now_ms, staging) = (ctx.env.now_ms, ctx.staging()?);
@@ -29,13 +45,8 @@ pub(super) fn sweep(ctx: &mut Ctx<'_>, max: usize) -> Outcome<bool> {
         cells.delete(ctx.staging()?.site().next_dot());
         Ok(())
     })?;
-    let has_revived = visit(ctx, (&lapsed_start(now_ms), &lapsed_end()), max, |ctx, cells| {
-        if provisional::retime(ctx, cells)? {
-            return Ok(());
-        }
-        let members = revive(ctx, cells)?;
-        visible::show(ctx, cells, members)
-    })?;
+    let has_revived =
+        visit(ctx, (&lapsed_start(now_ms), &lapsed_end()), max, |ctx, cells| follow_clock(ctx, cells).map(drop))?;
     let next = records::scan(ctx, &first, &lapsed_end(), 0)?.next;
     ctx.staging()?.site().first_lapsed = next;
     Ok(has_deleted || has_revived)

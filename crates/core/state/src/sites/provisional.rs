@@ -135,14 +135,17 @@ pub(crate) fn note_ttl(ctx: &mut Ctx<'_>, at_ms: u64) -> Outcome<()> {
 pub(super) fn begin_command(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome<()> {
     let site = ctx.staging()?.site();
     site.provisional_ttls.clear();
-    let Some(first_number) = site.progress.episode.as_ref().map(|episode| episode.first_number) else { return Ok(()) };
+    let first_number = site.progress.episode.as_ref().map(|episode| episode.first_number);
+    if first_number.is_none() && site.first_lapsed.is_none() {
+        return Ok(());
+    }
     for key in cmd.spec.key_uses(&cmd.args).unwrap_or_default() {
         let name = ctx.name(&cmd.args[key.position])?;
         let mut cells = KeyCells::of_key(ctx, &name)?;
-        let has_moved = retime(ctx, &mut cells)?;
-        let ttl = cells.provisional_ttl().filter(|ttl| ttl.written >= first_number);
+        let has_changed = lapsed::follow_clock(ctx, &mut cells)?;
+        let ttl = cells.provisional_ttl().filter(|ttl| first_number.is_some_and(|first| ttl.written >= first));
         ctx.staging()?.site().provisional_ttls.extend(ttl);
-        if has_moved {
+        if has_changed {
             cells.save(ctx, None)?;
         }
     }

@@ -58,6 +58,31 @@ fn assert_ttl(sites: &mut Sites, key: &str, seconds: i64) {
 }
 
 #[test]
+fn a_write_right_after_the_correction_finds_the_key_that_the_wrong_clock_had_expired() {
+    let keys = [
+        ("SET k 5", "INCR k", "INCRBY k 0", 6),
+        ("HSET k a 1 b 2", "HSET k c 3", "HLEN k", 3),
+        ("SADD k a b", "SREM k a", "SCARD k", 1),
+        ("SET k \"v\"*9000", "EXPIRE k 1800", "STRLEN k", 9_000),
+        ("SET k 5", "EVAL \"return redis.call('SET', 'copy', redis.call('GET', 'k') or 0)\" 0", "INCRBY copy 0", 5),
+    ];
+    for (creation, write, read, expected) in keys {
+        let mut sites = Sites::new();
+        sites.run(EU, creation);
+        sites.run(EU, "EXPIRE k 1800");
+        sites.converge();
+        reboot(&mut sites, 9 * HOUR_MS);
+        sites.exchange(&[US]);
+        assert_eq!(sites.run(US, "DBSIZE"), Reply::Integer(0), "the key has lapsed");
+        correct(&mut sites);
+        assert!(!sites.run(US, write).is_error(), "{write}");
+        sites.converge();
+        assert_eq!(sites.run(EU, read), Reply::Integer(expected), "{write}");
+        assert_ttl(&mut sites, "k", 1_800);
+    }
+}
+
+#[test]
 fn a_site_with_an_unconfirmed_clock_replaces_no_live_key() {
     let keys = [
         ("HSET k a 1 b 2", "HSET k c 3"),
