@@ -5,7 +5,7 @@
 //!
 //! Invariants:
 //! - A lapsed key has no visible record, one record in the index, and its whole string in its head cell.
-//! - No write finds a key lapsed whose deadline lies ahead, as it does after a rewind. The write would replace the key in all sites.
+//! - After a rewind, a lapsed key's deadline may lie ahead again. A write shows such a key first, or it would replace it in all sites.
 
 use super::cells::{KeyCells, Member, VISITED_AT_ONCE};
 use super::records::{self, Place, lapsed_end, lapsed_start, parse_lapsed};
