@@ -6,7 +6,7 @@
 use crate::local::Local;
 use crate::routes::RouteTable;
 use crate::shared::ShardHandle;
-use crate::worker::{Placement, ReplicaBoot, discard_log_records, is_repairable};
+use crate::worker::{Placement, ReplicaBoot, discard_log_records};
 use cluster::{ClusterMap, Layout};
 use consensus::{HardState, Membership, Restored};
 use std::sync::Arc;
@@ -110,7 +110,7 @@ pub fn boot<D: Disk>(
         let worker = worker_of(shard, workers.len());
         // A replica that the map places elsewhere may be needed until its group releases it.
         let replica = store.replica(shard);
-        let local = replica.as_ref().map(|replica| open(node, &map, replica)).transpose()?;
+        let local = replica.as_ref().map(|replica| Local::open(node, &map, replica)).transpose()?;
         let handle = Arc::new(ShardHandle::new(shard, record.namespace, layout, worker, local, now));
         handles.insert(shard, handle.clone());
         let Some(replica) = replica else { continue };
@@ -141,17 +141,6 @@ fn has_never_logged(log: &Recovered, shard: ShardId) -> bool {
 /// Whether an intact log shows that a replica has never installed a snapshot. Unlike with `has_never_logged`, it may have a term.
 fn has_never_had_state(log: &Recovered, shard: ShardId) -> bool {
     log.damaged.is_empty() && log.groups.get(&shard).is_none_or(|group| group.start.index == 0)
-}
-
-/// Loads a replica's directory. Damage there quarantines only this replica, if its peers can repair it.
-fn open(node: NodeId, map: &ClusterMap, replica: &Arc<Replica>) -> Result<Local, EngineError> {
-    match Local::of(replica) {
-        Err(EngineError::Damaged(why)) if is_repairable(node, map, &replica.applied()) => {
-            replica.quarantine(&why);
-            Ok(Local::unloaded(replica))
-        }
-        loaded => loaded,
-    }
 }
 
 /// Creates the replicas that the map places here and the engine lacks.

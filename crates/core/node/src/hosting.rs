@@ -15,7 +15,7 @@ use cluster::{ClusterMap, Layout, ShardRecord};
 use consensus::{Membership, Restored};
 use std::sync::Arc;
 use stdx::{Mono, NodeId, ShardId, ShardMap};
-use storage::{Applied, EngineError, Store};
+use storage::{Applied, EngineError, Replica, Store};
 
 /// The changes that a map requires, in the order in which to apply them.
 pub struct Adoption {
@@ -73,8 +73,8 @@ pub fn adopt(
             let applied = Applied { index: begins.applied, term: begins.start.1, stamp_ms: 0, membership };
             let replica = store.create_replica(shard, applied)?;
             assert!(replica.applied().index >= begins.applied, "a replica has the state that its log starts from");
-            let fresh = replacement_handle(&handle, Some(Local::of(&replica)?), now);
-            fresh.set_quarantined(!bootstraps);
+            let fresh = replacement_handle(&handle, Some(open_new(host.node, &map, store, &replica)?), now);
+            fresh.set_quarantined(!bootstraps || replica.is_quarantined());
             // It may lead before the next comparison of clocks.
             fresh.time.set_trust(trusts_clock.then_some(now), false);
             handles.insert(shard, fresh.clone());
@@ -84,6 +84,16 @@ pub fn adopt(
         handles.insert(shard, handle);
     }
     Ok(Adoption { hosted, placed, abandoned, table: RouteTable::new(map, handles) })
+}
+
+/// Opens a replica that is not hosted yet. Its keys may lie in the range of a damaged table, which is salvaged only once all replicas
+/// in that range are quarantined. So a replica that cannot be quarantined is removed again.
+fn open_new(node: NodeId, map: &ClusterMap, store: &Store, replica: &Arc<Replica>) -> Result<Local, EngineError> {
+    let opened = Local::open(node, map, replica);
+    if matches!(opened, Err(EngineError::Damaged(_))) {
+        store.remove_replica(replica.shard())?;
+    }
+    opened
 }
 
 fn initial_member(record: &ShardRecord) -> Restored {
@@ -143,9 +153,9 @@ fn replacement_handle(old: &ShardHandle, local: Option<Local>, now: Mono) -> Arc
 #[cfg(test)]
 mod tests {
     use super::*;
-    use cluster::{AdminCommand, NodeRecord, bootstrap};
+    use cluster::{AdminCommand, ClusterVersion, NodeRecord, bootstrap};
     use std::collections::BTreeMap;
-    use storage::{MemEngine, StoreOptions};
+    use storage::{Fault, MemEngine, StoreOptions};
 
     #[test]
     fn client_tracking_that_begins_while_a_replica_moves_reaches_the_new_handle() {
@@ -192,6 +202,26 @@ mod tests {
         store.create_replica(ShardId(4), Applied::default()).unwrap();
         let [boot] = &adopt(host, &table, forming, &store, Mono(1)).unwrap().hosted[..] else { panic!() };
         assert_eq!((&boot.restored, boot.handle.is_quarantined()), (&Restored::joining(), true));
+    }
+
+    #[test]
+    fn a_new_replica_in_the_range_of_a_damaged_table_does_not_block_its_salvage() {
+        for nodes in [3, 1] {
+            let record = |i| NodeRecord { engine: 70 + i, ..NodeRecord::at(&format!("n{i}"), [1, 2, 3, 4, 5]) };
+            let first = bootstrap((1..=nodes).map(|i| (i, record(i))).collect(), 1);
+            let first = Arc::new(ClusterMap { cluster_version: ClusterVersion::LATEST, ..first });
+            let forming = after(&first, &AdminCommand::Split { shard: 2, at: Some(500) });
+            let engine = MemEngine::new();
+            let store = Store::open(Arc::new(engine.clone()), StoreOptions::default()).unwrap();
+            let host = Host { node: NodeId(1), engine: 71, workers: 1 };
+            let table =
+                adopt(host, &RouteTable::new(Arc::default(), BTreeMap::new()), first, &store, Mono(1)).unwrap().table;
+            engine.inject(Fault::Damage(vec![0, 0, 0, 4, 0, 0, 0, 1].into(), vec![0, 0, 0, 5].into()));
+            let adopted = adopt(host, &table, forming, &store, Mono(1));
+            let is_quarantined = adopted.ok().map(|adoption| adoption.hosted[0].handle.is_quarantined());
+            assert_eq!(is_quarantined, (nodes > 1).then_some(true));
+            assert_eq!(store.replica(ShardId(4)).map(|replica| replica.is_quarantined()), is_quarantined);
+        }
     }
 
     #[test]

@@ -2,9 +2,12 @@
 
 use crate::backlog::Streams;
 use crate::recent_writes::RecentWrites;
+use crate::replica::is_repairable;
+use cluster::ClusterMap;
 use state::Directory;
 use std::fmt;
 use std::sync::Arc;
+use stdx::NodeId;
 use storage::{EngineError, Replica};
 
 /// The local replica of a shard.
@@ -30,8 +33,19 @@ impl Local {
         Ok(local)
     }
 
+    /// As [`Local::of`], but damage quarantines only this replica, if its peers can repair it.
+    pub(crate) fn open(node: NodeId, map: &ClusterMap, replica: &Arc<Replica>) -> Result<Local, EngineError> {
+        match Local::of(replica) {
+            Err(EngineError::Damaged(why)) if is_repairable(node, map, &replica.applied()) => {
+                replica.quarantine(&why);
+                Ok(Local::unloaded(replica))
+            }
+            loaded => loaded,
+        }
+    }
+
     /// A replica with the directory of an empty shard.
-    pub(crate) fn unloaded(replica: &Arc<Replica>) -> Local {
+    fn unloaded(replica: &Arc<Replica>) -> Local {
         let (directory, streams, writes) = Default::default();
         Local { replica: replica.clone(), directory, streams, writes }
     }

@@ -7,7 +7,6 @@ pub(crate) mod log_view;
 mod shard_set;
 mod state_side;
 
-pub(crate) use crate::replica::is_repairable;
 pub use crate::replica::{CheckConfig, Execution, Fetch, Fetched, SplitConfig};
 pub use consensus_side::discard_log_records;
 pub use consensus_side::{ConsensusConfig, ConsensusSide, FollowerLag, Placement, ReplicaBoot};
