@@ -11,7 +11,7 @@ use crate::reply::{NO_SUCH_KEY, Outcome, SAME_OBJECT, SYNTAX, Stop, fail};
 use crate::streams;
 use crate::strings::{self, Detached};
 use bytes::Bytes;
-use command::{Command, MAX_VALUE_BYTES, Reply};
+use command::{Command, KeyUse, MAX_VALUE_BYTES, Reply};
 use std::ops::ControlFlow;
 
 /// The largest collection that COPY or MOVE duplicates, bytes of its parts: the copy is one log entry.
@@ -68,7 +68,8 @@ pub(super) fn renamenx(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     Ok(Reply::Integer(i64::from(rename_key(ctx, cmd, true)?)))
 }
 
-pub(super) fn copy(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
+/// The options of COPY: the destination's database, and whether `REPLACE` is set.
+fn copy_options(ctx: &Ctx<'_>, cmd: &Command) -> Outcome<(u16, bool)> {
     let mut db = ctx.env.db;
     let mut overwrite = false;
     let mut rest = cmd.args[3..].iter();
@@ -86,6 +87,21 @@ pub(super) fn copy(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     if ctx.env.layout == Layout::Sharded && db != 0 {
         return fail("ERR Copying to another database is not allowed in cluster mode");
     }
+    Ok((db, overwrite))
+}
+
+/// Locates the keys that a command names. The destination of COPY may lie in another database.
+pub(crate) fn named_by(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome<Vec<Name>> {
+    let destination_db = (cmd.spec.name == "copy").then(|| copy_options(ctx, cmd)).transpose()?.map(|(db, _)| db);
+    let locate = |key: KeyUse| {
+        let db = destination_db.filter(|_| key.position == 2).unwrap_or(ctx.env.db);
+        ctx.name_in(db, &cmd.args[key.position])
+    };
+    cmd.spec.key_uses(&cmd.args).unwrap_or_default().into_iter().map(locate).collect()
+}
+
+pub(super) fn copy(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
+    let (db, overwrite) = copy_options(ctx, cmd)?;
     let (from, to) = (ctx.name(&cmd.args[1])?, ctx.name_in(db, &cmd.args[2])?);
     if from == to {
         return fail(SAME_OBJECT);

@@ -17,6 +17,7 @@ use crate::dispatch::{Row, asks, led, reads, writes};
 use crate::reply::Outcome;
 use command::{Command, Reply};
 
+pub(crate) use copy::named_by;
 pub(crate) use expire::{Condition, change_expiry};
 pub(crate) use object::parts_bytes;
 pub(crate) use random::random_key;

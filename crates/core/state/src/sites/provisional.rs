@@ -16,6 +16,7 @@ use super::records::{self, Place};
 use super::sweep::STEP_BYTES;
 use super::{SiteTime, lapsed, visible};
 use crate::ctx::Ctx;
+use crate::keys;
 use crate::overlay::Overlay;
 use crate::records::{Head, Kind};
 use crate::reply::Outcome;
@@ -139,8 +140,7 @@ pub(super) fn begin_command(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome<()> {
     if first_number.is_none() && site.first_lapsed.is_none() {
         return Ok(());
     }
-    for key in cmd.spec.key_uses(&cmd.args).unwrap_or_default() {
-        let name = ctx.name(&cmd.args[key.position])?;
+    for name in keys::named_by(ctx, cmd)? {
         let mut cells = KeyCells::of_key(ctx, &name)?;
         let has_changed = lapsed::follow_clock(ctx, &mut cells)?;
         let ttl = cells.provisional_ttl().filter(|ttl| first_number.is_some_and(|first| ttl.written >= first));

@@ -83,6 +83,23 @@ fn a_write_right_after_the_correction_finds_the_key_that_the_wrong_clock_had_exp
 }
 
 #[test]
+fn a_copy_right_after_the_correction_keeps_a_lapsed_key_of_another_database() {
+    let mut sites = Sites::new();
+    sites.run(EU, "SET k kept EX 1800");
+    sites.converge();
+    reboot(&mut sites, 9 * HOUR_MS);
+    sites.exchange(&[US]);
+    assert_eq!(sites.run(US, "DBSIZE"), Reply::Integer(0), "the key has lapsed");
+    correct(&mut sites);
+    sites.0[US].env.db = 1;
+    sites.run(US, "SET source other");
+    assert_eq!(sites.run(US, "COPY source k DB 0"), Reply::Integer(0));
+    sites.0[US].env.db = 0;
+    sites.converge();
+    assert_eq!(sites.run(EU, "STRLEN k"), Reply::Integer(4));
+}
+
+#[test]
 fn a_site_with_an_unconfirmed_clock_replaces_no_live_key() {
     let keys = [
         ("HSET k a 1 b 2", "HSET k c 3"),
