@@ -365,11 +365,11 @@ impl Liveness {
         let mut changed = false;
         for handle in table.shards.values().filter(|h| !h.tracks_leader() || h.is_quarantined()) {
             match leading.get(&handle.id) {
-                Some(term) if handle.leader() != Some(from) && *term >= handle.term() => {
+                Some(term) => {
+                    let before = handle.leader();
                     handle.set_leader(Some(from), *term, now);
-                    changed = true;
+                    changed |= handle.leader() != before;
                 }
-                Some(term) => handle.set_leader(handle.leader(), (*term).max(handle.term()), now),
                 None => handle.clear_leader(from, now),
             }
         }

@@ -547,9 +547,11 @@ impl ShardHandle {
         self.misses_leader.store(misses_leader, Release);
     }
 
-    /// Records the leader of `term`. An older term is ignored.
+    /// Records the leader of `term`. An older term is ignored, unless it has a leader and none is known. The group may never reach the
+    /// newer term: its candidate may have been removed or rebuilt, or its voters lost.
     pub fn set_leader(&self, leader: Option<NodeId>, term: u64, now: Mono) {
-        if term < self.term.load(Acquire) {
+        let is_only_leader = leader.is_some() && self.leader().is_none();
+        if term < self.term.load(Acquire) && !is_only_leader {
             return;
         }
         self.term.store(term, Release);

@@ -1,7 +1,8 @@
 use super::*;
 use crate::routes::RouteTable;
+use crate::shared::ShardHandle;
 use cluster::health::Measured;
-use cluster::{NodeRecord, Role};
+use cluster::{Layout, NodeRecord, Role};
 use std::collections::VecDeque;
 
 const HEARTBEAT: Duration = Duration::from_millis(100);
@@ -36,6 +37,26 @@ fn a_node_that_was_never_heard_is_silent_for_as_long_as_it_is_watched() {
 }
 
 /// Nodes that exchange heartbeats over links with any delay.
+#[test]
+fn a_leader_of_an_earlier_term_is_accepted_only_while_none_is_known() {
+    let (shard, now) = (ShardId(1), Mono(1));
+    let handle = Arc::new(ShardHandle::new(shard, 1, Layout::Colocated, 0, None, now));
+    let table = RouteTable::new(Arc::default(), BTreeMap::from([(shard, handle.clone())]));
+    let users = Arc::new(KnownUsers::new(Users::default()));
+    let liveness = Liveness::new(Arc::new(Shared::new(NodeId(1), table)), users, [NodeId(2), NodeId(3)], TIMEOUT);
+    let hear = |from, term| {
+        let mut out = Vec::new();
+        liveness.learn_leaders(NodeId(from), &[(shard, term)], now, &mut out);
+        (handle.leader().map(|leader| leader.0), handle.term(), out.len())
+    };
+    // The replica on this node campaigned, and was removed.
+    handle.set_leader(None, 8, now);
+    assert_eq!(hear(2, 7), (Some(2), 7, 1));
+    assert_eq!(hear(3, 6), (Some(2), 7, 0));
+    assert_eq!(hear(2, 8), (Some(2), 8, 0));
+    assert_eq!(hear(3, 9), (Some(3), 9, 1));
+}
+
 struct Cluster {
     nodes: Vec<Liveness>,
     now: Mono,
