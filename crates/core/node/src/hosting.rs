@@ -208,14 +208,15 @@ mod tests {
     fn a_new_replica_in_the_range_of_a_damaged_table_does_not_block_its_salvage() {
         for nodes in [3, 1] {
             let record = |i| NodeRecord { engine: 70 + i, ..NodeRecord::at(&format!("n{i}"), [1, 2, 3, 4, 5]) };
-            let first = bootstrap((1..=nodes).map(|i| (i, record(i))).collect(), 1);
-            let first = Arc::new(ClusterMap { cluster_version: ClusterVersion::LATEST, ..first });
+            let mut first = bootstrap((1..=nodes).map(|i| (i, record(i))).collect(), 1);
+            first.cluster_version = ClusterVersion::LATEST;
             let forming = after(&first, &AdminCommand::Split { shard: 2, at: Some(500) });
             let engine = MemEngine::new();
             let store = Store::open(Arc::new(engine.clone()), StoreOptions::default()).unwrap();
             let host = Host { node: NodeId(1), engine: 71, workers: 1 };
-            let table =
-                adopt(host, &RouteTable::new(Arc::default(), BTreeMap::new()), first, &store, Mono(1)).unwrap().table;
+            let table = adopt(host, &RouteTable::new(Arc::default(), BTreeMap::new()), first.into(), &store, Mono(1))
+                .unwrap()
+                .table;
             engine.inject(Fault::Damage(vec![0, 0, 0, 4, 0, 0, 0, 1].into(), vec![0, 0, 0, 5].into()));
             let adopted = adopt(host, &table, forming, &store, Mono(1));
             let is_quarantined = adopted.ok().map(|adoption| adoption.hosted[0].handle.is_quarantined());
