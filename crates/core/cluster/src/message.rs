@@ -68,6 +68,17 @@ pub struct SnapshotChunk {
     pub last: bool,
 }
 
+impl SnapshotChunk {
+    /// Asks whether the receiver still has the transfer. Receivers that do not know probes write nothing for it.
+    pub const PROBE: SnapshotChunk = SnapshotChunk { pairs: Vec::new(), checksum: 0, last: false };
+
+    /// Whether this is `PROBE`. Any other chunk has pairs, or is the last.
+    #[must_use]
+    pub fn is_probe(&self) -> bool {
+        self.pairs.is_empty() && !self.last
+    }
+}
+
 /// Whether a node can lead shards.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub enum Eligibility {

@@ -391,6 +391,8 @@ pub enum StateOutput<R> {
     Send(NodeId, PeerMessage),
     /// Run a step of a snapshot transfer in the background, then answer `Copied`.
     Copy(Box<CopyTask>),
+    /// A snapshot transfer has met an I/O error, and will be repeated. The reason is for the operator's log.
+    TransferFailed(ShardId, String),
     /// Run a shard's long work off the worker's thread, then answer `Returned`.
     Offload(Offload<R>),
     /// Read from the disk off the worker's thread, then answer `Fetched`.

@@ -206,6 +206,9 @@ impl Effects {
                     OffloadReason::Disk => helpers.disk.offload(worker, offload),
                 },
                 StateOutput::Fetch(fetch) => helpers.disk.fetch(worker, fetch),
+                StateOutput::TransferFailed(shard, reason) => {
+                    tracing::warn!(event = "snapshot-io-error", %shard, %reason, "a snapshot could not be read or written")
+                }
                 StateOutput::Planned(reason) => {
                     tracing::info!(event = "placement-step", %reason, "placement changes the cluster map")
                 }

@@ -30,8 +30,8 @@ const LEADER_WAIT: Duration = Duration::from_secs(2);
 /// Idle groups stop ticking soon, so that the runs show it.
 const HIBERNATE_AFTER: Duration = Duration::from_secs(3);
 const BALANCE_INTERVAL: Duration = Duration::from_secs(5);
-/// A snapshot that is not fetched is abandoned soon, so that a lost offer is repeated within a run.
-const TRANSFER_IDLE: Duration = Duration::from_secs(5);
+/// Longer than the time that a run has to settle, so that no recovery can rely on an idle transfer being abandoned.
+const TRANSFER_IDLE: Duration = Duration::from_secs(90);
 /// Replicas are compared often, in several spans, and groups hibernate in between.
 const CHECK: CheckConfig =
     CheckConfig { interval: Duration::from_secs(6), timeout: Duration::from_secs(1), span_bytes: 32 << 10 };

@@ -267,7 +267,7 @@ impl SimNode {
                     out.push(NodeEffect::Published(Box::new(message)))
                 }
                 // Simulated clients do not use client-side caching.
-                StateOutput::Changed(_) | StateOutput::Planned(_) => {}
+                StateOutput::Changed(_) | StateOutput::Planned(_) | StateOutput::TransferFailed(..) => {}
                 StateOutput::UsersChanged(users) => drop(self.gateway.adopt_users(&users)),
                 StateOutput::MapChanged(map) => self.adopt(&map, now, out),
                 StateOutput::Released(shard) => {

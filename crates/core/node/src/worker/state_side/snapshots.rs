@@ -28,7 +28,12 @@ impl<R: Clone> StateSide<R> {
             }
             _ => return debug_assert!(false, "only snapshot messages come through this door"),
         };
-        let Some(shard) = self.shards.get_mut(&id) else { return };
+        let Some(shard) = self.shards.get_mut(&id) else {
+            if let PeerMessage::SnapshotData { shard, id, .. } = message {
+                self.transfers.decline(from, shard, id, out);
+            }
+            return;
+        };
         if let Err(error) = transfer_step(&mut self.transfers, shard.state(), from, message, now, out) {
             self.transfer_failed(id, &error, now, wall, out);
         }
@@ -74,7 +79,7 @@ impl<R: Clone> StateSide<R> {
         // After a full disk or an I/O error, the leader offers a snapshot again.
         match error {
             EngineError::Full(why) => shard.state().snapshot_lacks_space(why, out),
-            EngineError::Io(_) => {}
+            EngineError::Io(why) => out.push(StateOutput::TransferFailed(id, why.clone())),
             _ => self.failed |= fence(shard, error, &mut Round { now, wall, rng: &mut self.rng, out }),
         }
     }
@@ -90,11 +95,10 @@ fn transfer_step<R: Clone>(
     out: &mut Vec<StateOutput<R>>,
 ) -> Result<(), EngineError> {
     match message {
-        PeerMessage::SnapshotOffer { shard: at, id, meta, message, .. }
+        PeerMessage::SnapshotOffer { shard, id, meta, message, .. }
             if message.kind == MessageKind::Repair && (!state.awaits_repair() || meta.index <= state.position()) =>
         {
-            let declined = PeerMessage::SnapshotDone { shard: at, id, node: message.to, installed: false };
-            out.push(StateOutput::Send(from, declined));
+            transfers.decline(from, shard, id, out);
         }
         PeerMessage::SnapshotOffer { id, meta, stamp_ms, message, .. } => {
             let membership = meta.membership.encode();

@@ -10,6 +10,9 @@
 //!   CopyTask                                              CopyTask
 //! ```
 //!
+//! A sender that hears nothing probes with an empty chunk. A receiver without that transfer, such as one that has restarted,
+//! answers `SnapshotDone`, so that the next offer does not wait for `TransferConfig::idle`.
+//!
 //! Every read or write of the engine is a `CopyTask`, which the shell runs on another thread, so clients do not wait for it.
 //!
 //! Invariants:
@@ -44,7 +47,7 @@ pub struct TransferConfig {
     pub window_chunks: u32,
     /// The most bytes per second that one worker receives, to protect foreground traffic.
     pub bytes_per_second: u64,
-    /// Chunks that do not arrive within this time are requested again.
+    /// Chunks that do not arrive within this time are requested again, and a silent receiver is probed.
     pub retry: Duration,
     /// An offer without a fetch within this time counts as lost, and is repeated.
     pub offer: Duration,
@@ -217,8 +220,10 @@ impl Transfers {
         now: Mono,
         out: &mut Vec<StateOutput<R>>,
     ) {
-        let Some(transfer) = self.incoming.get_mut(&shard) else { return };
-        if (transfer.id, transfer.from) != (id, from) || transfer.is_complete {
+        let Some(transfer) = self.incoming.get_mut(&shard).filter(|t| (t.id, t.from) == (id, from)) else {
+            return self.decline(from, shard, id, out);
+        };
+        if transfer.is_complete || chunk.is_probe() {
             return;
         }
         // A damaged chunk counts as lost.
@@ -233,6 +238,11 @@ impl Transfers {
             Duration::from_nanos((bytes as u64).saturating_mul(1_000_000_000) / self.config.bytes_per_second.max(1));
         self.paid_until = self.paid_until.max(now) + cost;
         self.write_on(shard, held, out);
+    }
+
+    /// Tells the sender that this node does not receive its snapshot.
+    pub fn decline<R>(&self, from: NodeId, shard: ShardId, id: SnapshotId, out: &mut Vec<StateOutput<R>>) {
+        out.push(StateOutput::Send(from, PeerMessage::SnapshotDone { shard, id, node: self.node, installed: false }));
     }
 
     /// Handles the result of a `CopyTask`. `held` is as in `offered`. Returns whether the replica's state was replaced.
@@ -330,7 +340,7 @@ impl Transfers {
         }
     }
 
-    /// Repeats lost requests, sends the ones that the rate limit delayed, and abandons idle transfers.
+    /// Repeats lost requests, sends the ones that the rate limit delayed, probes silent receivers, and abandons idle transfers.
     pub fn tick<R>(&mut self, now: Mono, out: &mut Vec<StateOutput<R>>) {
         let TransferConfig { idle, retry, offer, .. } = self.config;
         self.incoming.retain(|_, transfer| transfer.is_writing() || now.since(transfer.heard_at) <= idle);
@@ -349,6 +359,9 @@ impl Transfers {
                 let installed = false;
                 out.push(StateOutput::Consensus(ConsensusInput::SnapshotReported { shard, to, installed }));
             }
+        }
+        for (id, offer) in &mut self.outgoing {
+            out.extend(offer.probe(*id, retry, now).map(|probe| StateOutput::Send(offer.to, probe)));
         }
     }
 

@@ -22,6 +22,7 @@ const TEMPLATES = {
   "snapshot-started": "{self} began to send a snapshot of {shard} to {peer}",
   "snapshot-sent": "{self} sent a snapshot of {shard} to {peer}",
   "snapshot-failed": "{peer} did not install a snapshot of {shard}",
+  "snapshot-io-error": "{self} could not read or write a snapshot of {shard}: {reason}",
   "snapshot-installed": "{self} installed a snapshot of {shard}",
   "placement-step": "{reason}",
   "replica-added": "{self} added a replica of {shard}",

@@ -2,10 +2,11 @@
 
 use super::copy::{CopyTask, Work};
 use bytes::Bytes;
-use cluster::{SnapshotChunk, SnapshotId};
+use cluster::{PeerMessage, SnapshotChunk, SnapshotId};
 use consensus::SnapshotMeta;
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::Duration;
 use stdx::{Mono, NodeId, ShardId};
 use storage::ReplicaSnapshot;
 
@@ -19,6 +20,7 @@ pub(super) struct Outgoing {
     pub(super) meta: SnapshotMeta,
     pub(super) used_at: Mono,
     pub(super) taken_up: bool,
+    probed_at: Mono,
     /// The last key that was sent; the next chunk begins after it.
     after: Option<Bytes>,
     /// The unacknowledged chunks: last key and size.
@@ -45,6 +47,7 @@ impl Outgoing {
             meta,
             used_at: now,
             taken_up: false,
+            probed_at: now,
             after: None,
             under_way: VecDeque::new(),
             window: 0,
@@ -65,6 +68,15 @@ impl Outgoing {
                 self.is_complete = false;
             }
         }
+    }
+
+    /// The probe to send, if the receiver has begun to fetch and has been silent for `interval`.
+    pub(super) fn probe(&mut self, id: SnapshotId, interval: Duration, now: Mono) -> Option<PeerMessage> {
+        if !self.taken_up || now.since(self.used_at.max(self.probed_at)) <= interval {
+            return None;
+        }
+        self.probed_at = now;
+        Some(PeerMessage::SnapshotData { shard: self.shard, id, after: None, chunk: SnapshotChunk::PROBE })
     }
 
     /// Bytes that were sent and not acknowledged.

@@ -122,6 +122,16 @@ fn story(config: TransferConfig, link: Link) -> Story {
 }
 
 impl End {
+    fn hear_all(&mut self, from: NodeId, outputs: Vec<StateOutput<()>>, now: Mono) -> Vec<StateOutput<()>> {
+        let mut out = Vec::new();
+        for output in outputs {
+            if let StateOutput::Send(_, message) = output {
+                self.hear(from, message, now, &mut out);
+            }
+        }
+        out
+    }
+
     fn hear(&mut self, from: NodeId, message: PeerMessage, now: Mono, out: &mut Vec<StateOutput<()>>) {
         let End { transfers, replica, held, .. } = self;
         match message {
@@ -193,6 +203,49 @@ fn a_receiver_keeps_to_its_rate() {
     story.assert_intact();
     let bytes = KEYS * (VALUE_BYTES + 5);
     assert!(story.took > Duration::from_secs(bytes as u64 / bytes_per_second) * 9 / 10, "{:?}", story.took);
+}
+
+/// Node 1 and node 2, after node 2's first fetch. The chunks are lost.
+fn interrupted(now: Mono) -> [End; 2] {
+    let [mut sender, mut receiver] = [end(1, CONFIG), end(2, CONFIG)];
+    let meta = SnapshotMeta { index: 100, term: 1, membership: Membership::of_voters([sender.id, receiver.id]) };
+    let message = Box::new(Message::new(MessageKind::Snapshot, sender.id, receiver.id, 1));
+    let mut offer = Vec::new();
+    sender.transfers.offer(SHARD, receiver.id, sender.replica.snapshot().unwrap(), meta, now);
+    sender.transfers.announce(SHARD, message, now, &mut offer);
+    let fetch = receiver.hear_all(sender.id, offer, now);
+    sender.hear_all(receiver.id, fetch, now);
+    [sender, receiver]
+}
+
+/// The messages of the sender's ticks in the time after `now`.
+fn probes(sender: &mut End, now: Mono, time: Duration) -> Vec<StateOutput<()>> {
+    let mut out = Vec::new();
+    (1..=time.div_duration_f64(STEP) as u32).for_each(|step| sender.transfers.tick(now + STEP * step, &mut out));
+    out
+}
+
+#[test]
+fn a_restarted_receiver_ends_the_transfer_at_the_first_probe() {
+    let now = Mono(1_000_000_000);
+    let [mut sender, _] = interrupted(now);
+    let mut restarted = end(2, CONFIG);
+    let sent = probes(&mut sender, now, CONFIG.retry + STEP);
+    let answers = restarted.hear_all(sender.id, sent, now);
+    let out = sender.hear_all(restarted.id, answers, now);
+    let is_failure =
+        matches!(out[..], [StateOutput::Consensus(ConsensusInput::SnapshotReported { installed: false, .. })]);
+    assert!(is_failure && sender.transfers.outgoing.is_empty(), "{out:?}");
+}
+
+#[test]
+fn probes_leave_a_slow_transfer_alone() {
+    let now = Mono(1_000_000_000);
+    let [mut sender, mut receiver] = interrupted(now);
+    let sent = probes(&mut sender, now, (CONFIG.retry + STEP) * 10);
+    assert_eq!(sent.len(), 10, "{sent:?}");
+    assert!(receiver.hear_all(sender.id, sent, now).is_empty());
+    assert_eq!((sender.transfers.outgoing.len(), receiver.transfers.incoming.len()), (1, 1));
 }
 
 #[test]
