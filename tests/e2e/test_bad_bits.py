@@ -93,6 +93,8 @@ def test_two_damaged_replicas_are_repaired_from_the_third(system, size):
     assert_every_replica_is_right(system, model)
     assert other.wrong() == []
     assert [shards_with(system, index, "replica-quarantined") for index in range(3)] == [{"s1"}, {"s1"}, set()]
+    assert all("s1" in shards_with(system, index, "snapshot-installed") for index in (0, 1))
+    assert any("s1" in shards_with(system, index, "snapshot-started") for index in range(3))
     assert not any(list(system.data_of(index).glob("engine.damaged-*")) for index in range(3))
     summaries = [f"Node {node} has found damaged" for node in (1, 2)]
     proc.wait_for("both alerts", lambda: all(text in system.admin(2, "alerts")[1] for text in summaries), every=0.5)

@@ -83,8 +83,14 @@ impl RaftObserver {
             StateEvent::SnapshotWanted(shard, to) => {
                 tracing::info!(event = "snapshot-started", %shard, peer = %to, "a replica is new or behind the log, and gets a snapshot");
             }
+            StateEvent::RepairWanted(shard, offer) => {
+                tracing::info!(event = "snapshot-started", %shard, peer = %offer.to, "a replica is damaged, and gets a snapshot");
+            }
             StateEvent::SnapshotAccepted(shard, meta) => {
                 tracing::info!(event = "snapshot-installed", %shard, index = meta.index, "installed a snapshot");
+            }
+            StateEvent::Replayed(shard, index, _) => {
+                tracing::info!(event = "snapshot-installed", %shard, index, "installed a snapshot in place of damaged data");
             }
             StateEvent::Released(shard) => drop(self.shards.remove(shard)),
             _ => {}
