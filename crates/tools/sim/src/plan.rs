@@ -57,6 +57,8 @@ const FIRST_BULK_SEED: u64 = 1_943_415_000_000_000;
 const APPLY_INTERVAL: Duration = Duration::from_millis(20);
 /// One of those seeds in this many has `Shape::renames_strings`.
 const RENAMED_STRINGS_ONE_IN: u64 = 3;
+/// One of those seeds of the layer `zookeeper` in this many has `Shape::fails_transfers`.
+const FAILED_TRANSFERS_ONE_IN: u64 = 5;
 /// The modulus and the remainder of the high seeds that have `Shape::late_maps`.
 const LATE_MAPS: (u64, u64) = (16, 11);
 /// Separates the random stream of `Shape::proxies` from the rest of the plan.
@@ -154,6 +156,9 @@ impl Plan {
         self.shape.late_maps = (seed >= FIRST_TABLE_SEED && seed % LATE_MAPS.0 == LATE_MAPS.1).then_some(3);
         self.shape.apply_interval = if seed >= FIRST_BULK_SEED { APPLY_INTERVAL } else { Duration::ZERO };
         self.shape.renames_strings = seed >= FIRST_BULK_SEED && seed.is_multiple_of(RENAMED_STRINGS_ONE_IN);
+        self.shape.fails_transfers = seed >= FIRST_BULK_SEED
+            && self.layer == Some(Layer::Zookeeper)
+            && seed.is_multiple_of(FAILED_TRANSFERS_ONE_IN);
     }
 
     /// The plan of a seed, without the choice of the engine.

@@ -76,6 +76,8 @@ pub struct Surroundings {
     pub table: Arc<RouteTable>,
     /// What its connections share.
     pub gateway: Arc<Gateway>,
+    /// The number of snapshots of the coordination shard that it has installed.
+    pub coordination_snapshots: u64,
     /// The nodes that its messages reach.
     pub reachable: Vec<NodeId>,
 }

@@ -43,4 +43,9 @@ impl SimNode {
     pub fn gateway(&self) -> Arc<Gateway> {
         self.gateway.clone()
     }
+
+    /// The number of snapshots of the coordination shard that this process has installed.
+    pub fn coordination_snapshots(&self) -> u64 {
+        etcd_shard(&self.table()).and_then(|shard| self.snapshots.get(&shard.id).copied()).unwrap_or(0)
+    }
 }

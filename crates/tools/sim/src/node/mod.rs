@@ -177,6 +177,8 @@ pub struct SimNode {
     /// The number of forwarded requests in flight, by their node and connection.
     forwarded: BTreeMap<(NodeId, u64), u32>,
     quarantined: BTreeSet<ShardId>,
+    /// The number of snapshots that it has installed, by shard.
+    snapshots: BTreeMap<ShardId, u64>,
     condition: Eligibility,
     /// Whether ballast fills the disk up to its reserve.
     is_at_reserve: bool,

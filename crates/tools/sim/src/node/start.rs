@@ -177,6 +177,7 @@ impl Start {
             watching: Watching::default(),
             forwarded: BTreeMap::new(),
             quarantined: rebuilt.iter().map(|(shard, _)| *shard).chain(arriving).collect(),
+            snapshots: BTreeMap::new(),
             condition: Eligibility::Eligible,
             is_at_reserve: false,
             proxies: shape.proxies,

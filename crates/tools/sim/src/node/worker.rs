@@ -231,6 +231,7 @@ impl SimNode {
                 },
                 StateOutput::Consensus(input) => {
                     if let ConsensusInput::SnapshotInstalled { shard, .. } = &input {
+                        *self.snapshots.entry(*shard).or_default() += 1;
                         out.push(NodeEffect::SnapshotInstalled(*shard));
                     }
                     if let ConsensusInput::Applied { shard, applied, .. } = input

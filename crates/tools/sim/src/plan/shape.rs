@@ -59,6 +59,8 @@ pub struct Shape {
     pub apply_interval: Duration,
     /// The workload `renames` has long strings in place of lists.
     pub renames_strings: bool,
+    /// Leaders try to hand their shards to each node that is killed.
+    pub fails_transfers: bool,
     /// The faults that the messages of transactions trigger, if any.
     pub disruptions: Option<Focus>,
     /// A node makes a new data key after so many rounds of a log, and the first one turns encryption on; 0: nothing is encrypted.
@@ -130,6 +132,7 @@ impl Shape {
             late_maps: None,
             apply_interval: Duration::ZERO,
             renames_strings: false,
+            fails_transfers: false,
             disruptions: None,
             key_rounds: 0,
             tables: None,
@@ -164,6 +167,7 @@ impl Shape {
             late_maps: None,
             apply_interval: Duration::ZERO,
             renames_strings: false,
+            fails_transfers: false,
             disruptions: None,
             key_rounds: pick(rng, &[0, 0, 0, 0, 50, 400]),
             tables: None,

@@ -16,6 +16,7 @@ pub fn surroundings(nodes: &Machines, network: &Network, id: NodeId) -> Option<S
     Some(Surroundings {
         table: process.table(),
         gateway: process.gateway(),
+        coordination_snapshots: process.coordination_snapshots(),
         reachable: reachable_from(nodes, network, id),
     })
 }

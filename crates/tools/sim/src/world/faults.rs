@@ -10,7 +10,7 @@ use crate::network::Network;
 use crate::node::Disks;
 use crate::plan::CLOCK_STEP_MS_MAX;
 use std::time::Duration;
-use stdx::{Mono, NodeId, Rng};
+use stdx::{Mono, NodeId, Rng, ShardId};
 
 /// A slow link adds up to so much, in milliseconds.
 const SLOW_LINK_MS_MAX: u64 = 400;
@@ -138,6 +138,17 @@ impl World {
         }
     }
 
+    /// Asks the leaders of all shards to hand them to this node.
+    fn transfer_all_shards(&mut self, to: NodeId) {
+        self.act(|_, scene, out| {
+            for by in scene.nodes.unpaused() {
+                for shard in scene.nodes.map().shards.keys().copied().map(ShardId) {
+                    out.call(by, None, move |node, _, _, out| node.transfer_leadership(shard, to, out));
+                }
+            }
+        });
+    }
+
     fn process_fault(&mut self, number: usize, fault: Fault) -> bool {
         let Fault { kind, node, lasts, dice, .. } = fault;
         let down = lasts;
@@ -147,6 +158,9 @@ impl World {
         match kind {
             Kind::Kill => {
                 self.kill(node, down);
+                if self.plan.shape.fails_transfers {
+                    self.transfer_all_shards(node);
+                }
                 return true;
             }
             // These are counted when the process dies.

@@ -48,7 +48,8 @@ fn an_import_keeps_revisions_and_history() {
 
 #[test]
 fn zookeeper_clients_keep_their_order_watches_and_locks() {
-    check(Layer::Zookeeper);
+    // In this seed, a snapshot hides the outcome of a former leader's write.
+    check_seeds(Layer::Zookeeper, SEEDS.chain([635]));
 }
 
 #[test]

@@ -74,12 +74,21 @@ impl Link for Host {
     }
 }
 
+/// An unanswered write.
+#[derive(Clone, Copy)]
+struct Write {
+    sent_at: Mono,
+    /// If this node proposed it, `Surroundings::coordination_snapshots` at that time. Such a write has no stored reply, so a snapshot
+    /// that replaces its log entry hides its outcome.
+    snapshots: Option<u64>,
+}
+
 struct SimShell<'h> {
     host: &'h Host,
     level: Freshness,
     writes: WriteStream,
-    /// Slots and their answers. A write has the time when it was sent.
-    unanswered: Vec<(u64, Option<Mono>, BoxFuture<'static, Answer>)>,
+    /// Slots and their answers.
+    unanswered: Vec<(u64, Option<Write>, BoxFuture<'static, Answer>)>,
     last_read_slot: u64,
     /// The cluster has given one of its writes up, or refused one.
     has_failed: bool,
@@ -102,9 +111,13 @@ impl Shell for SimShell<'_> {
     }
 
     fn write(&mut self, slot: u64, work: TreeWork, unanswered: usize) {
-        let (table, now) = (self.host.surroundings().table, Transport::now(self.host));
-        let answer = submit(self.host, |to| self.writes.send(work, unanswered, to, &table, now));
-        self.unanswered.push((slot, Some(now), answer));
+        let (around, sent_at, mut snapshots) = (self.host.surroundings(), Transport::now(self.host), None);
+        let answer = submit(self.host, |to| {
+            let (path, task) = self.writes.send(work, unanswered, to, &around.table, sent_at);
+            snapshots = matches!(path, RequestPath::Local(_)).then_some(around.coordination_snapshots);
+            (path, task)
+        });
+        self.unanswered.push((slot, Some(Write { sent_at, snapshots }), answer));
     }
 
     fn finish(&mut self, (): (), _: Option<Error>, _: usize) {}
@@ -115,16 +128,18 @@ impl SimShell<'_> {
     fn poll_answers(&mut self, connection: &mut Connection<()>, cx: &mut std::task::Context<'_>) -> bool {
         let (count, now) = (self.unanswered.len(), Transport::now(self.host));
         // A write may fail because an earlier one has, whose answer is still on its way.
-        let first_write = self.unanswered.iter().find(|(_, sent_at, _)| sent_at.is_some()).map(|(slot, ..)| *slot);
-        self.unanswered.retain_mut(|(slot, sent_at, answer)| {
+        let first_write = self.unanswered.iter().find(|(_, write, _)| write.is_some()).map(|(slot, ..)| *slot);
+        self.unanswered.retain_mut(|(slot, write, answer)| {
             let Poll::Ready(answer) = answer.as_mut().poll(cx) else { return true };
-            if let Some(took) = sent_at.map(|at| now.since(at)) {
-                let error = response_of(answer.clone()).error;
+            if let Some(Write { sent_at, snapshots }) = *write {
+                let (took, error) = (now.since(sent_at), response_of(answer.clone()).error);
+                let is_hidden = snapshots.is_some_and(|then| then < self.host.surroundings().coordination_snapshots);
                 let is_unknown =
                     matches!(answer, Err(Fault::OutcomeUnknown | Fault::Overwritten | Fault::NotLeader { .. }));
                 let is_out_of_turn = answer.is_ok() && error == Some(Error::ConnectionLoss);
                 let is_first_failure = first_write == Some(*slot) && !self.has_failed;
-                let is_early = is_first_failure && (is_out_of_turn || (is_unknown && took < PATIENCE_MIN));
+                let is_early =
+                    is_first_failure && (is_out_of_turn || (is_unknown && !is_hidden && took < PATIENCE_MIN));
                 self.host
                     .require(!is_early, || format!("a write closes its connection after only {took:?}: {answer:?}"));
                 self.has_failed |= answer.is_err() || is_out_of_turn;
