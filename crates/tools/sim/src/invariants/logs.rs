@@ -116,6 +116,7 @@ impl Logs {
     /// Damage of unknown ownership concerns all replicas of the log, but only at the start that first finds it. A replica whose log
     /// began anew may lie wholly after the damage; it must then still have every entry that was durable.
     pub fn recovered(&mut self, node: NodeId, found: &Recoveries) -> Result<(), Broken> {
+        let is_restart = self.known_damage.contains_key(&node);
         let known = self.known_damage.insert(node, found.damage.clone()).unwrap_or_default();
         for replica in &found.replicas {
             let is_new = |damage: &Damage| known.get(replica.worker).is_none_or(|known| !known.contains(damage));
@@ -130,8 +131,8 @@ impl Logs {
             if !replica.quarantined && found.damage[replica.worker].iter().any(concerns) {
                 return Err(format!("{node} goes on with the log of {}, which is damaged", replica.shard));
             }
-            // Booting discards such a log, in a write that `durable` does not see.
-            if replica.quarantined && log.last() == 0 {
+            // Booting discards or begins such a log, in a write that `durable` does not see.
+            if (replica.quarantined && log.last() == 0) || (is_restart && !self.logs.contains_key(&key)) {
                 self.begun_anew.insert(key);
             }
             self.logs.insert(key, log);
