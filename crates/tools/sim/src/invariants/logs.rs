@@ -104,7 +104,7 @@ pub struct Logs {
     /// The former logs of replicas that lost everything, until they continue from a snapshot. Their acknowledgements
     /// were truthful, and may still be on their way to the leader.
     lost: BTreeMap<(ShardId, NodeId), ReplicaLog>,
-    /// The replicas that were created or rebuilt at run time, so that their first record follows other records of the log.
+    /// The replicas that were created or rebuilt after the first start, so that their first record follows other records of the log.
     begun_anew: BTreeSet<(ShardId, NodeId)>,
     /// The damage that each node found at its latest start, by worker.
     known_damage: BTreeMap<NodeId, Vec<Vec<Damage>>>,
